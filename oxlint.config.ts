@@ -368,7 +368,7 @@ export default defineConfig({
     "unicorn/consistent-function-scoping": "off",
     "oxc/no-async-endpoint-handlers": "off",
   },
-  ignorePatterns: ["node_modules", ".muster-dev"],
+  ignorePatterns: ["node_modules", ".muster-dev", "shared/registry/frozen/*.js"],
   overrides: [
     {
       // shared/ is pure: time, randomness and I/O results are passed in as arguments.

@@ -11,7 +11,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { generateKey, thumbprintOf } from "./keys.ts";
 import { commit, encryptPem, OrderAttempt, type AttemptDeps } from "./order-attempt.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const INTERVAL_MS = 1000;
 /** The longest pause after results that could not be recorded. The registry's own back-off cannot count those. */
@@ -41,7 +40,7 @@ export class CertificateController implements Controller {
   }
 
   run({ state, nowMs }: Pick<ControllerView, "state" | "nowMs">): void {
-    if (state.level < SINCE.sites || isRehearsal(state)) return;
+    if (isRehearsal(state)) return;
     const account = usableAccountOf(state);
     for (const [name, { thumbprint, stop }] of this.#attempts)
       if (thumbprint !== account?.thumbprint || state.siteCertificates.get(name)?.isUsed !== true)

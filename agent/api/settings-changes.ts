@@ -11,10 +11,8 @@ import { CHANNELS, urlSettingOf } from "#shared/registry/queries/notification-se
 import { assignedSettings, scopesOf, type SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { ApiDeps, Queries, WriteContext } from "./ports.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { AssignedSettings } from "#shared/model/settings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const HOSTS_AT_ONCE = 64;
 const BARRIER_MS_MAX = 10_000;
@@ -30,20 +28,15 @@ interface Proposal {
   readonly keys: readonly string[];
 }
 
-export function requireSettingsSupport({ registry }: Queries, needs = "cluster-wide settings"): void {
-  requireRulesLevel(registry, SINCE.settings, needs);
-}
-
 /** Validates the changes on every host in their scope, commits them, and waits until those hosts have applied them. */
 export async function changeSettings(
   deps: Deps,
   changesOf: () => readonly SettingChange[],
   { skipsUnreachable, ...context }: WriteContext & { readonly skipsUnreachable: boolean },
 ): Promise<SettingsOutcome> {
-  const { registry, commands, queries } = deps;
+  const { registry, commands } = deps;
   for (let retries = 0; ; retries += 1) {
     await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
-    requireSettingsSupport(queries);
     const changes = changesOf();
     const expect = { topic: "settings", id: "", version: registry.state.topicVersions.settings } as const;
     const { members, unreachable } = await validateChanges(deps, changes, skipsUnreachable);
@@ -140,7 +133,6 @@ function requireUsableChannels(state: Readonly<RegistryState>, { settings, keys 
   for (const field of CHANNELS.map(urlSettingOf).filter((key) => keys.includes(key))) {
     const name = settings[field]?.value;
     if (typeof name !== "string") continue;
-    requireRulesLevel(state, SINCE.notifications, field);
     if (state.secrets.has(name)) continue;
     const rule = `names no secret; store the URL with \`muster secrets set ${name}\``;
     throw new AppError("bad_request", { field, rule });

@@ -29,6 +29,7 @@ interface Deps {
  * Time counts only while this leader has quorum and is sure that the member is down. A new leader starts from zero.
  */
 export class FailedMemberController implements Controller {
+  readonly isNeededToRaise = true;
   readonly #deps: Deps;
   readonly #detector: FailureDetector;
   readonly #absentMs = new Map<MemberId, number>();

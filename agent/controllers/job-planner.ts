@@ -13,7 +13,6 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 import { PlacementLock } from "./placement-lock.ts";
 
@@ -62,7 +61,7 @@ export class Planner implements Controller {
     const expect = this.#conflicts < CONFLICTS_MAX ? found.expect : [];
     this.#isChanging = true;
     this.#placementLock.acquire(this);
-    void this.#plan({ ...found, expect }, state.level >= SINCE.batchPlanning).finally(() => {
+    void this.#plan({ ...found, expect }).finally(() => {
       this.#isChanging = false;
       this.#placementLock.release();
       this.#runAgain?.(0);
@@ -74,10 +73,10 @@ export class Planner implements Controller {
     this.#conflicts = 0;
   }
 
-  async #plan(all: Plans, isBatched: boolean): Promise<void> {
-    const refusal = isBatched ? await this.#submit({ type: "job.plans", ...all }) : null;
-    if (isBatched && (refusal === null || refusal.kind === "precondition_failed")) return;
-    // Submit plans one at a time, as older agents require. This also isolates the invalid plan of a batch.
+  async #plan(all: Plans): Promise<void> {
+    const refusal = await this.#submit({ type: "job.plans", ...all });
+    if (refusal === null || refusal.kind === "precondition_failed") return;
+    // Submitting the plans one at a time isolates the invalid one.
     const [plan] = all.plans;
     if (plan === undefined) return;
     const { id, turn, steps } = plan;

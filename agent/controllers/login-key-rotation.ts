@@ -12,7 +12,6 @@ import type { LoginKey } from "#shared/registry/records/database-login-encryptio
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const COMMAND_CHARS_MAX = 128 * 1024;
 const BACKOFF_INITIAL_MS = 500;
@@ -50,7 +49,7 @@ export class LoginEncryption implements Controller {
   }
 
   run({ state, alive, nowMs }: ClusterView): void {
-    if (state.cluster === null || state.level < SINCE.encryptedLogins) return;
+    if (state.cluster === null) return;
     if (this.#isBusy || nowMs < this.#notBeforeMs) return;
     const { keys } = this.#deps;
     const key = loginKeyOf(state);

@@ -174,13 +174,13 @@ export class PrimaryController implements Controller {
     command: PrimaryCommand,
     options: Pick<SubmitOptions, "expect">,
     tracker: FailoverTracker,
-    { state, nowMs, term, runAgain }: ControllerView,
+    { nowMs, term, runAgain }: ControllerView,
   ): void {
     if (nowMs < tracker.retryAtMs) return;
     tracker.retryAtMs = nowMs + POLL_MS;
     tracker.isChanging = true;
     this.#changes += 1;
-    void this.#commit(state, command, options, (index) => {
+    void this.#commit(command, options, (index) => {
       tracker.retryAtMs = 0;
       if (command.type === "master.grant") tracker.recordElection(nowMs);
       else tracker.recordRelease({ mark: index, term, submittedMs: nowMs });
@@ -193,7 +193,6 @@ export class PrimaryController implements Controller {
 
   /** Commits a change of a replica set's primary. Never rejects. */
   async #commit(
-    state: Readonly<RegistryState>,
     { reason, ...command }: PrimaryCommand,
     options: Pick<SubmitOptions, "expect">,
     done: (index: number) => void,
@@ -202,7 +201,7 @@ export class PrimaryController implements Controller {
     const { type, replicaset } = command;
     try {
       const { index, result } = await registry.submit(
-        { ...command, ...reasonField(state, reason) },
+        { ...command, ...reasonField(reason) },
         { ...options, by: "agent" },
       );
       // The primary's record changed; the next run sees the new state.

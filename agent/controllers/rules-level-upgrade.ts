@@ -4,6 +4,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { membersBlockingLevel, nextLevelOf } from "#shared/registry/queries/rules-level-blockers.ts";
+import { jobsBlockingRaise } from "#shared/registry/level-6/unfinished-jobs.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit">;
@@ -13,6 +14,7 @@ interface Deps {
 
 /** Raises the registry's rules level once every member's version supports the next one. */
 export class RulesLevelController implements Controller {
+  readonly isNeededToRaise = true;
   readonly #deps: Deps;
   #raising = false;
 
@@ -24,7 +26,8 @@ export class RulesLevelController implements Controller {
     const { clock, log, registry } = this.#deps;
     const to = nextLevelOf(state);
     if (to > SUPPORTED_LEVEL || this.#raising || state.cluster === null) return;
-    if (membersBlockingLevel(state, to, clock.now()).length > 0) return;
+    if (membersBlockingLevel(state, to, clock.now()).length > 0 || jobsBlockingRaise(state).length > 0)
+      return;
     this.#raising = true;
     log.info({ level: to }, "raising the rules level: all members support it");
     void registry

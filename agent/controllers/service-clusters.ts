@@ -3,7 +3,6 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { changedServiceClusters } from "#shared/services/service-cluster-host-changes.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const COMPARE_INTERVAL_MS = 1000;
 const RETRY_MS = 5000;
@@ -35,13 +34,7 @@ export class ServiceClusterController implements Controller {
   }
 
   run({ state, nowMs }: ClusterView): void {
-    if (
-      state.level < SINCE.serviceClusters ||
-      state.cluster === null ||
-      this.#isReporting ||
-      nowMs < this.#waitsUntilMs
-    )
-      return;
+    if (state.cluster === null || this.#isReporting || nowMs < this.#waitsUntilMs) return;
     const { members, serviceClusters } = state.topicVersions;
     const compared = `${members} ${serviceClusters}`;
     if (!this.#isDue && compared === this.#comparedVersions) return;

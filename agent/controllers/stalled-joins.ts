@@ -26,6 +26,7 @@ interface ObservedJoin {
  * every join look stalled, or none for hours.
  */
 export class StalledJoinController implements Controller {
+  readonly isNeededToRaise = true;
   readonly #deps: Deps;
   readonly #self: MemberId;
   readonly #joiningMs: number;

@@ -5,7 +5,6 @@ import type { Registry, SubmitOptions, Submitted } from "#agent/ports/registry.t
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { digestOfRequest, scopedKey } from "#shared/registry/idempotency-keys.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
 import {
   inClearText,
   loginHolders,
@@ -18,7 +17,6 @@ import {
   type LoginField,
   type RegisteredNode,
 } from "#shared/registry/records/database-node.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { LoginKeyFiles } from "./database-login-key-files.ts";
 import { keyIdOf, type LoginKey } from "./database-login-cipher.ts";
 import {
@@ -178,9 +176,7 @@ export class LoginEncryption implements Logins {
       const inUse = loginKeyOf(state);
       const key = inUse === null ? undefined : files.keys.get(inUse.id);
       if (key !== undefined) return key;
-      const hasOlderMembers =
-        inUse === null && membersBlockingLevel(state, SINCE.encryptedLogins, clock.now()).length > 0;
-      if (hasOlderMembers || state.cluster === null) return null;
+      if (state.cluster === null) return null;
       const changed = Promise.withResolvers<false>();
       const notify = (): void => changed.resolve(false);
       using watches = new DisposableStack();

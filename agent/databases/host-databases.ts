@@ -76,7 +76,6 @@ import { SOURCE_TASK } from "#shared/databases/plans/follow-source.ts";
 import { tlsProbeOptionsOf } from "#shared/databases/tls.ts";
 import { awaitOthers, requireReady } from "./tasks/await-ready.ts";
 import { nodeOf } from "#shared/registry/queries/databases.ts";
-import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts";
 import { ACTION_MS } from "#shared/databases/ha/timing.ts";
 import { SQL_IMPORT_TASK } from "#shared/databases/plans/import-sql-dump.ts";
 import { exportSqlDump, importSqlDump } from "./tasks/transfer-sql-dump.ts";
@@ -595,7 +594,7 @@ export class Databases implements AsyncDisposable {
   async #validateChange(task: HostTask): Promise<null> {
     const database = this.#databaseFor(task);
     const { uuid, name, kind } = database;
-    const { cfg = {} } = nodeOf(baseOfChanges(this.#deps.registry.state), uuid) ?? {};
+    const { cfg = {} } = nodeOf(this.#deps.registry.state, uuid) ?? {};
     const change = Value.Parse(SetChange, task.params);
     if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
       const reason =

@@ -57,7 +57,6 @@ interface Deps {
   readonly log: Log;
   readonly timings?: Timings;
   readonly onEnd: (uuid: string) => void;
-  readonly rulesLevel: () => number;
   readonly images?: Pick<RegistryImages, "imageSettings" | "fetch">;
 }
 
@@ -105,7 +104,7 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
 
 /** Creates the drivers and probes which configured images this host can run. Touches no instance. */
 export async function openDrivers(deps: Deps, options: Options): Promise<HostDrivers> {
-  const { clock, log, timings, onEnd, rulesLevel } = deps;
+  const { clock, log, timings, onEnd } = deps;
   const { self, dataDir } = options;
   const directory = join(dataDir, "instances");
   const isUsed = options.imageSettings.length > 0;
@@ -165,7 +164,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     scratchFor: (disk: string) => cache.scratchFor(disk),
   };
   const taps = new TapDevices({ privileged }, { host: self });
-  const machines = new QemuDriver({ runner, images, taps, ports, rulesLevel }, driverOptions);
+  const machines = new QemuDriver({ runner, images, taps, ports }, driverOptions);
   const unpacked = new UnpackedImages(
     { runner: tools, images },
     {

@@ -43,14 +43,11 @@ import {
   INSTANCES_WITH_OUTPUT_MAX,
   type HostInstances,
   type InstanceExport,
-  type InstanceKind,
   type InstanceReport,
 } from "#shared/model/instance-reports.ts";
 import { hasFinished } from "#shared/scaling-groups/node-observations.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { restartsAlways } from "#shared/registry/queries/group-behavior.ts";
-import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
-import { levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
 import { MeshConsoles } from "./console-relay.ts";
 import { OsInstaller } from "./definitions/os-installer.ts";
 import { openVolumes, type LvmVolumes } from "./storage/disks/lvm-volumes.ts";
@@ -320,7 +317,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     };
     const { self } = deps.transport;
     const hostDrivers = await openDrivers(
-      { ...deps, onEnd, rulesLevel: () => deps.registry.state.level },
+      { ...deps, onEnd },
       { self, dataDir, imageSettings, local: directory, homeMb, trialAddress },
     );
     const name =
@@ -410,14 +407,14 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       quoted += 1;
       return quoted <= INSTANCES_WITH_OUTPUT_MAX ? report : { ...report, end: { ...report.end, said: "" } };
     });
-    const registryImages = this.#hostDrivers.registryImages?.filter(({ kind }) => this.#mayOffer(kind));
+    const registryImages = this.#hostDrivers.registryImages;
     return {
       ...this.#capabilities,
       ...this.balancerOffer,
       ...(this.#balancing && { balancing: this.#balancing }),
       ...(registryImages && { registryImages }),
       ...(hasNetworkTools() && { forwardsPorts: true }),
-      systems: this.#hostDrivers.systems.filter(({ kind }) => this.#mayOffer(kind)),
+      systems: this.#hostDrivers.systems,
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),
       ...this.#volumes?.offer,
@@ -575,12 +572,6 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#wakeAll();
     this.#failedProbes = this.#hostDrivers.hasFailedProbe ? this.#failedProbes + 1 : 0;
     if (this.#failedProbes > 0) return backoffMs(this.#failedProbes - 1, PROBE_RETRY_MS, PROBE_RETRY_MS_MAX);
-  }
-
-  /** Checks that the rules level allows an instance kind. Older agents would drop a report with an unknown kind. */
-  #mayOffer(kind: InstanceKind): boolean {
-    const { cluster, level } = this.#deps.registry.state;
-    return cluster === null || levelGatedValues(GatedInstanceKind, kind).every(([, since]) => since <= level);
   }
 
   async #recreateDisks({ params, signal, appendLog }: HostTask): Promise<null> {

@@ -1,7 +1,6 @@
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { killMessage, warningLine } from "#shared/lib/log-warnings.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { jobsAwaiting } from "#shared/scaling-groups/awaiting-jobs.ts";
@@ -27,7 +26,7 @@ export async function reportKill(
   const { uuid, name, kind } = instance;
   log.warn({ name, stop_timeout_s: afterS }, "killed an instance that did not stop in time");
   const text = killMessage(name, afterS);
-  const jobs = registry.state.level < SINCE.jobWarnings ? [] : jobsAwaiting(registry.state, instance);
+  const jobs = jobsAwaiting(registry.state, instance);
   const onError = (err: unknown): void => log.warn({ err }, "failed to report the kill of an instance");
   if (INSTANCE_KINDS[kind].hasOutput)
     await drivers.process.appendOutput?.(uuid, `muster: ${text}`).catch(onError);

@@ -14,7 +14,6 @@ import {
 } from "#shared/registry/limits.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { asTransient } from "./transient-errors.ts";
 
 const REPORT_RETRY_MS = 1000;
@@ -155,7 +154,7 @@ export class TaskRun {
       try {
         // Older members drop a task's duration, so send it only once all members store it.
         const { ran, ...outcome } = end ?? {};
-        const reportFields = registry.state.level < SINCE.taskTiming ? outcome : { ...outcome, ran };
+        const reportFields = { ...outcome, ran };
         await registry.submit(isLast ? { ...command, ...reportFields } : command, { by: "agent", signal });
         if (isLast) return;
       } catch (error) {

@@ -28,6 +28,8 @@ export interface ControllerView extends ClusterView {
  * successor, so the commands must tolerate duplicates.
  */
 export interface Controller {
+  /** Set if the rules level cannot rise without this controller. No others run below the previous release's level. */
+  readonly isNeededToRaise?: true;
   /** The leader runs a controller a few times a second. It must return at once, with slow work in the background. */
   run(view: ControllerView): void;
   /** Discards the controller's observations when this agent loses leadership. Each leader starts from its own. */

@@ -28,7 +28,6 @@ import {
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { isLoading } from "./ha/readiness.ts";
 import { databaseOf, hostnameOfNode, nodeOf } from "#shared/registry/queries/databases.ts";
-import { databaseToChange } from "#shared/databases/plans/legacy/staged-changes.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { LogTarget } from "#shared/model/log-archive.ts";
 
@@ -169,9 +168,9 @@ function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineK
   return memoryOf(cfg, engine) ?? Infinity;
 }
 
-/** Returns the losses from changing a database. Below rules level 6, that also publishes what is staged for it. */
+/** Returns the losses from changing a database. */
 function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
-  const database = databaseToChange(facts.registry, change.replicaset);
+  const database = databaseOf(facts.registry, change.replicaset);
   if (database === undefined) return [];
   const set = database.record;
   const nodes = database.replicas.flatMap((node) => {
@@ -232,7 +231,7 @@ function replicaLosses(
   { replicaset, nodes }: JoinTaskParams,
   hasBackup: boolean,
 ): Loss[] {
-  const database = databaseToChange(facts.registry, replicaset) ?? databaseOf(facts.registry, replicaset);
+  const database = databaseOf(facts.registry, replicaset);
   if (database === undefined) return [];
   const set = database.record;
   const gone = without(set.nodes, nodes);

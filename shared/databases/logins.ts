@@ -5,7 +5,6 @@ import { EXTRA_LOGINS_MAX, LoginRole } from "#shared/model/database-logins.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
 import { EncryptedLogin, type DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { DesiredEngineState, Login, PreviousPassword, RoleLogin } from "./desired-state.ts";
 import { AGENT_USER, DEFAULT_USER } from "./proxy-user-variants.ts";
 
@@ -55,14 +54,12 @@ export function extraLoginsOf({ extraLogins }: Pick<DecryptedNode, "extraLogins"
  * user mirrors the application's, for clients that send only a password.
  */
 export function furtherLoginsOf(
-  level: number,
   set: ReplicaSet,
   node: DecryptedNode,
 ): Pick<DesiredEngineState, "logins" | "previousPasswords"> {
   const { logins, previous } = extraLoginsOf(node);
   const user = loginOf(node.user);
-  const isMirrored =
-    level >= SINCE.portUsers && isManaged(set) && user !== null && user.name !== DEFAULT_USER;
+  const isMirrored = isManaged(set) && user !== null && user.name !== DEFAULT_USER;
   if (!isMirrored) return node.extraLogins === undefined ? {} : { logins, previousPasswords: previous };
   const mirrored = previous.filter(({ name }) => name === user.name);
   return {

@@ -20,10 +20,7 @@ import {
   type InstancePlan,
 } from "./job-steps.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
-import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { ownerOfBackup } from "#shared/registry/queries/backup-ids.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Plans snapshots and restores of instances, and decides when a scheduled backup is due.
 
@@ -39,17 +36,10 @@ export type Located = Pick<InstanceBackup, "id" | "kind" | "disks" | "spec" | "a
   readonly peer: MemberId;
 };
 
-/** Throws `upgrade_required` if an agent of the cluster may be unable to back up an instance of this kind. */
-export function requireBackupsSupported(state: State, kind: Instance["kind"]): void {
-  if (INSTANCE_KINDS[kind].isVm) requireRulesLevel(state, SINCE.vmBackups, "backups of VMs");
-  else requireRulesLevel(state, SINCE.volumeBackups, "backups of programs and containers");
-}
-
 export function snapshotInstance(view: ClusterView, instance: Instance): InstancePlan {
   const { uuid, name } = instance;
   const reason = whyNoBackups(instance);
   if (reason !== null) return refusedPlan(`take a snapshot of ${name}`, reason);
-  requireBackupsSupported(view.registry, instance.kind);
   return onItsHost(view, instance, (host) => [
     hostTaskStep(SNAPSHOT_TASK, host, { uuid }, DISK_TASK_TIMEOUT_MS),
   ]);

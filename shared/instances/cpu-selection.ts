@@ -3,7 +3,6 @@ import type { HostInstances } from "#shared/model/instance-reports.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { ClusterView } from "./cluster-view.ts";
 
 /**
@@ -17,8 +16,7 @@ export function sharedCpuModel(
 ): string | undefined {
   const cpuOf = ({ peer }: Member) => membership.view(peer).report?.instances?.cpu;
   const own = cpuOf(host);
-  if (own === undefined || registry.level < SINCE.cpuModels || hvparams?.["kvm_flag"] === "disabled")
-    return undefined;
+  if (own === undefined || hvparams?.["kvm_flag"] === "disabled") return undefined;
   const group = groupOf(registry, host)?.uuid;
   const others = [...registry.members.values()]
     .flatMap((one) => (groupOf(registry, one)?.uuid === group ? (cpuOf(one) ?? []) : []))

@@ -1,8 +1,7 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { formatBytes, formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
-import { identifiedBy, requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
-import { levelOfVersion } from "#shared/registry/rules-level.ts";
+import { identifiedBy, requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { isReplaced } from "#shared/registry/queries/scaling-groups.ts";
 import { hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
@@ -19,7 +18,6 @@ import { diskLabelOf, RESTORE_RETAINED_TASK, type RestoreRetainedParams } from "
 import { unbackedVolumesOf } from "./unbacked-volumes.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { DELETE_INCARNATION_TASK } from "#shared/registry/queries/stored-incarnations.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const MIB = 2 ** 20;
 /** Begins the last sentence of a loss, which says how to undo it. */
@@ -55,7 +53,7 @@ function changeLosses(before: Instance, state: State): Loss[] {
   const after = state.instances.get(before.uuid);
   if (after === before || before.deleting) return [];
   if (after === undefined || after.deleting) return [deletionLoss(state, after ?? before)];
-  const ofDisks = [...diskLosses(state, before, after), ...unbackedVolumeLosses(state, before, after)];
+  const ofDisks = [...diskLosses(before, after), ...unbackedVolumeLosses(state, before, after)];
   if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...ofDisks];
   return [...ofDisks, ...replicaLosses(state, before, after), ...downtime(before, after)];
 }
@@ -73,7 +71,7 @@ function deletionLoss(state: State, instance: Instance): Loss {
       : `run ${restore("NAME")} with the name of another such instance`;
   // A group without disks replaces its instances with each release.
   const isRoutine = metadata["elastic_node"] !== undefined && disks.length === 0;
-  return dataLoss(`${text} ${retention(state, instance, isRoutine ? {} : { wayBack })}`);
+  return dataLoss(`${text} ${retention(instance, isRoutine ? undefined : wayBack)}`);
 }
 
 /** A container's files outside its disks last only while it stays on its host, with its image. */
@@ -87,7 +85,7 @@ function unbackedVolumeLosses(state: State, before: Instance, after: Instance): 
 }
 
 /** An instance finds its disks by position, so one that moves is no longer where the application writes. */
-function diskLosses(state: State, before: Instance, after: Instance): Loss[] {
+function diskLosses(before: Instance, after: Instance): Loss[] {
   return before.disks.flatMap((one, from) => {
     const { uuid, name, size, mount } = one;
     const disk = `${mount === undefined ? `Disk ${name ?? from}` : `Volume ${mount}`} of instance ${before.name}`;
@@ -96,7 +94,7 @@ function diskLosses(state: State, before: Instance, after: Instance): Loss[] {
     if (to === -1) {
       const restore = restoreCommand(before.name, uuid, diskLabelOf(one, from));
       const wayBack = `add the disk again and run ${restore}`;
-      const kept = retention(state, before, { since: SINCE.removedDisksKept, wayBack });
+      const kept = retention(before, wayBack);
       return dataLoss(`${disk} (${formatBytes(size * MIB)}) is deleted. ${kept}`);
     }
     return requestedLoss(
@@ -126,7 +124,7 @@ export function instanceTaskLosses(
     const { notes = [] } = params as { readonly notes?: readonly string[] };
     if (replacement !== null)
       return [
-        dataLoss(`${replacement} of instance ${name}. ${retention(view.registry, instance)}`),
+        dataLoss(`${replacement} of instance ${name}. ${retention(instance)}`),
         ...notes.map((note) => dataLoss(`Instance ${name}: ${note}.`)),
         ...(desired === "up" ? [uptimeLoss(`Instance ${name} is down while it restarts.`)] : []),
       ];
@@ -183,15 +181,11 @@ function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
     return uptimeLoss(
       `Instance ${name} is down while it restarts from its image. Only its volumes are kept.`,
     );
-  if (disks.length > 1 && !keepsFiles(state, before))
-    return sideEffectLoss(
-      `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,
-    );
   const erased = disks.length === 0 ? "directory" : "first disk and the directory";
   const others = disks.length > 1 ? " Its other disks are kept." : "";
   const wayBack = `run ${restoreCommand(name, retainedEntryOf(before))}`;
   return dataLoss(
-    `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(state, before, { wayBack })}`,
+    `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(before, wayBack)}`,
   );
 }
 
@@ -217,25 +211,12 @@ function contentOf(disks: Instance["disks"]): string {
   return disks.length === 1 ? `its disk (${size})` : `its ${disks.length} disks (${size})`;
 }
 
-function retention(
-  state: State,
-  instance: Instance,
-  { since, wayBack }: { readonly since?: number; readonly wayBack?: string } = {},
-): string {
-  if (!keepsFiles(state, instance, since) || DISK_TEMPLATES[instance.diskTemplate].inVolumes)
-    return "The previous data is not kept.";
-  const isRestorable = wayBack !== undefined && state.level >= SINCE.retainedFiles;
+function retention(instance: Instance, wayBack?: string): string {
+  if (DISK_TEMPLATES[instance.diskTemplate].inVolumes) return "The previous data is not kept.";
+  const isRestorable = wayBack !== undefined;
   return `The previous files stay on the host for a day, if there is free space.${isRestorable ? `${WAY_BACK} ${wayBack}.` : ""}`;
 }
 
 function restoreCommand(instance: string, id: string, disk?: string): string {
   return `\`muster instances restore ${instance} --retained ${id}${disk === undefined ? "" : ` --disk ${shellQuote(disk)}`}\``;
-}
-
-function keepsFiles(
-  { members }: State,
-  instance: Instance,
-  since: number = SINCE.supersededFilesKept,
-): boolean {
-  return levelOfVersion(members.get(assignedHostOf(instance) ?? "")?.software_version ?? "") >= since;
 }

@@ -1,7 +1,6 @@
 import { Type } from "typebox";
 
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -19,13 +18,13 @@ export const ImageTaskParams = Type.Object({
   isInstalled: Type.Optional(Type.Literal(true)),
 });
 
-/** Whether every host can prepare this image, and has any work to do for it. */
+/** Whether a host has any work to do to prepare this image. */
 export function isPreparable(
-  { level, images }: Pick<RegistryState, "level" | "images">,
+  { images }: Pick<RegistryState, "images">,
   { kind, system: image }: Pick<Instance, "kind" | "system">,
 ): boolean {
-  if (kind === "container") return level >= SINCE.preparedImages;
-  return level >= SINCE.preparedMoves && images.get(image)?.definition.file !== undefined;
+  if (kind === "container") return true;
+  return images.get(image)?.definition.file !== undefined;
 }
 
 /** Has an instance's own host prepare its next image. */

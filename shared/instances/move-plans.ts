@@ -19,7 +19,6 @@ import {
   instancePlan,
   type InstancePlan,
 } from "./job-steps.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { prepareMoveSteps } from "./image-preparation.ts";
 import { stopTimeoutOf, unrequestedStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { instanceView } from "./status-views.ts";
@@ -173,12 +172,7 @@ function plannedMoveSteps(
   // A released instance loses its lease, and the fence would kill it before its stop timeout ends.
   const hasLease = unfencedAt === undefined && !isPinned(instance);
   const stopsFirst = hasLease && stopTimeoutOf(view.registry, instance) !== undefined;
-  if (
-    view.registry.level < SINCE.preparedMoves ||
-    desired !== "up" ||
-    (preparation.length === 0 && !stopsFirst)
-  )
-    return coldMoveSteps(view, instance, to);
+  if (desired !== "up" || (preparation.length === 0 && !stopsFirst)) return coldMoveSteps(view, instance, to);
   const reserve = { type: "instance.reserve", uuid, host: to.peer } as const;
   const start = stopsFirst ? [{ type: "instance.start", uuid } as const] : [];
   const stop = [

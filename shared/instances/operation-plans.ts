@@ -43,7 +43,6 @@ import { hostLoad } from "#shared/registry/queries/host-load.ts";
 import type { AllocationRequest } from "./host-evaluation.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
 
@@ -175,7 +174,7 @@ export function reinstallInstance(
   const { uuid } = instance;
   const refusal = imageChangeRefusal(view, instance, changes);
   if (refusal !== null) return refusal;
-  const keep = view.registry.level >= 4 && ({ keep_data: true } as const);
+  const keep = { keep_data: true } as const;
   const reinstall: Command = { type: "instance.reinstall", uuid, ...changes, ...keep };
   const plan = commandAndSettle(view, instance, reinstall, DISK_TASK_TIMEOUT_MS);
   const steps = [...osVerificationSteps(view, instance, changes), ...plan.steps, markCreatedStep(uuid)];
@@ -300,19 +299,16 @@ export function importInstance(
   const fetch = hostTaskStep(task, host, { uuid, ...params, from: from.peer }, DISK_TASK_TIMEOUT_MS);
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
   // A failed import deletes the instance. It has not run before its disks arrive, so nothing is lost.
-  const rollback: StepSpec[] =
-    view.registry.level < SINCE.rollbackSteps
-      ? []
-      : [
-          { do: "commands", commands: [{ type: "instance.delete", uuid }], only: "rollback" },
-          {
-            do: "until",
-            conditions: [{ topic: "instances", id: uuid, is: { gone: true } }],
-            timeout_ms: START_MS_MAX,
-            lenient: true,
-            only: "rollback",
-          },
-        ];
+  const rollback: StepSpec[] = [
+    { do: "commands", commands: [{ type: "instance.delete", uuid }], only: "rollback" },
+    {
+      do: "until",
+      conditions: [{ topic: "instances", id: uuid, is: { gone: true } }],
+      timeout_ms: START_MS_MAX,
+      lenient: true,
+      only: "rollback",
+    },
+  ];
   return { ...plan, steps: [...steps, fetch, ...rollback, ...(isUp ? start : [])] };
 }
 
@@ -401,7 +397,7 @@ export function deleteInstance(
     timeout_ms: START_MS_MAX + graceS * 1000,
   };
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS };
-  const retain = retains && view.registry.level >= SINCE.retainedFiles;
+  const retain = retains;
   const deletion: Command = { type: "instance.delete", uuid, ...(retain && { retain }) };
   return instancePlan(uuid, host, [...unmirrored, commands(stop, deletion), gone]);
 }

@@ -3,7 +3,6 @@ import { Type, type Static } from "typebox";
 import type { HypervisorParameters } from "#shared/model/hypervisor-parameters.ts";
 import type { DiskForm } from "#shared/model/instance-reports.ts";
 import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Describes a VM as QEMU options and QMP arguments (qemu(1) and the "QMP Reference Manual").
 
@@ -81,8 +80,7 @@ const PADDING_KIB = 8;
 export const GUEST_AGENT_CHANNEL = "agent";
 
 /** Adds the guest agent's channel, and the padding that makes an emulated VM safe to live-migrate. */
-export function withNewHardware(machine: VmHardware, rulesLevel: number): VmHardware {
-  if (rulesLevel < SINCE.newVmHardware) return machine;
+export function withNewHardware(machine: VmHardware): VmHardware {
   return { ...machine, hasAgentChannel: true, ...(machine.accelerator === "tcg" && { isPadded: true }) };
 }
 

@@ -5,7 +5,6 @@ import { hasLostDisks, hasUnreplicatedData } from "#shared/registry/queries/inst
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { onItsHost, RESTORE_TASK, type Located } from "./backup-plans.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
@@ -94,7 +93,7 @@ function restoreOnNewHost(
       type: "instance.stop",
       uuid,
       ...(offline && { offline }),
-      ...(view.registry.level >= SINCE.volumeBackups && { awaits_backup: awaits }),
+      awaits_backup: awaits,
     });
   const steps = [
     stop(true),

@@ -1,5 +1,4 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { HostIssueKind } from "#shared/model/host-issues.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -57,14 +56,13 @@ export function renewalIssues({ registry, now, validityOf }: IssueContext): Dete
   const issues: DetectedIssue[] = [];
   if (validity !== null && expiry !== null) {
     const isExpired = expiry === "expired";
-    const overlaps = registry.level >= SINCE.authorityOverlap;
     issues.push({
       ...about,
       kind: `authority_${expiry}`,
       since: isExpired ? validity.notAfter : null,
       summary: `Cluster CA ${isExpired ? "expired" : "expires"} at ${isoSeconds(epochMs(validity.notAfter))}`,
       meaning: `Clients ${isExpired ? "reject" : "will reject"} the API, and databases with TLS ${isExpired ? "are" : "will be"} unreachable.`,
-      remedy: `${overlaps ? "Start" : "Upgrade all hosts to 0.6, and start"} a renewal. For a CA of your own, use \`muster ca set --overlap\` instead:`,
+      remedy: `${"Start"} a renewal. For a CA of your own, use \`muster ca set --overlap\` instead:`,
       command: "muster ca renew --overlap",
       ...(next && finish),
     });

@@ -14,6 +14,7 @@ import {
   type IssueContext,
 } from "./rule-types.ts";
 import { yieldTo } from "./remedies.ts";
+import { jobsBlockingRaise } from "#shared/registry/level-6/unfinished-jobs.ts";
 
 export const START_AGENT = "systemctl restart muster";
 
@@ -104,6 +105,24 @@ function massFailureIssues(context: IssueContext): DetectedIssue[] {
   ];
 }
 
+/** Once all hosts are upgraded, only an unfinished job can hold the rules level back. */
+function heldRaiseIssues({ registry }: IssueContext): DetectedIssue[] {
+  const [job] = jobsBlockingRaise(registry);
+  if (job === undefined) return [];
+  return [
+    {
+      kind: "versions_differ",
+      subject: "",
+      hosts: [],
+      since: null,
+      summary: `The upgrade is incomplete until job ${job} has ended`,
+      meaning: "The job needs the rules of the previous release, so new features are unavailable.",
+      remedy: "Wait for the job, or cancel it:",
+      command: `muster jobs cancel ${job}`,
+    },
+  ];
+}
+
 function versionIssues(context: IssueContext): DetectedIssue[] {
   const { registry, membership } = context;
   const members = membersByUid(registry);
@@ -111,7 +130,7 @@ function versionIssues(context: IssueContext): DetectedIssue[] {
   const newest = versions.reduce((best, one) => (isOlder(best, one) ? one : best), versions[0] ?? "");
   const older = members.filter((one) => isOlder(one.software_version, newest));
   const next = older.find(({ peer }) => isAliveOrSuspect(membership.view(peer))) ?? older[0];
-  if (next === undefined) return [];
+  if (next === undefined) return heldRaiseIssues(context);
   const upgraded = members.flatMap((one) => (one.software_version === newest ? (one.changedAt ?? []) : []));
   const file = `./muster_${newest}_${architectureOf(context, next.peer) === "arm64" ? "arm64" : "amd64"}.deb`;
   return [

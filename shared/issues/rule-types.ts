@@ -110,8 +110,6 @@ export const ISSUE_KINDS = {
   backup_keys_missing: "warning",
   database_single_replica: "warning",
   topology_staged: "warning",
-  elastic_inherited_behavior: "warning",
-  images_never_expire: "warning",
   leftovers_take_space: "warning",
 } as const;
 type IssueKind = keyof typeof ISSUE_KINDS;
@@ -127,8 +125,6 @@ export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "backup_keys_missing",
   "database_single_replica",
   "topology_staged",
-  "elastic_inherited_behavior",
-  "images_never_expire",
   "leftovers_take_space",
 ]);
 

@@ -14,8 +14,6 @@ import type { ShardingStatus } from "#shared/model/sharding-status.ts";
 import { knownAlertCode } from "#shared/model/vshard-alert-codes.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { levelOfVersion } from "#shared/registry/rules-level.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { observedSets } from "./database-observations.ts";
 import { isOutage, type IssueObservation } from "./issue-tracking.ts";
@@ -71,7 +69,7 @@ function gatherFacts({ registry, membership }: Cluster, anyStatusOf: Facts["stat
   const locations = nodeLocationsOf(registry);
   const canReport = (node: string): boolean => {
     const host = registry.members.get(locations.get(node)?.peer ?? "");
-    return host !== undefined && levelOfVersion(host.software_version) >= SINCE.shardingRoles;
+    return host !== undefined;
   };
   const statusOf = (node: string) => (canReport(node) ? anyStatusOf(node) : undefined);
   const status = shardingStatus(registry, statusOf);

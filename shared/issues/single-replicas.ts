@@ -1,7 +1,6 @@
 import { REPLICAS_DEFAULT } from "#shared/databases/plans/provision-replica-set.ts";
 import { liveReportOf, whyUnschedulable } from "#shared/instances/cluster-view.ts";
 import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { ROLE_CHANGES_MAX } from "#shared/registry/limits.ts";
 import { databases, type Database } from "#shared/registry/queries/databases.ts";
@@ -27,10 +26,7 @@ export function singleReplicaIssues(context: IssueContext): DetectedIssue[] {
       equipped.length < REPLICAS_DEFAULT
         ? `Install ${ENGINES[engine].package} on ${REPLICAS_DEFAULT} hosts, and add replicas`
         : "Add replicas";
-    const keep =
-      registry.level < SINCE.singleByChoice
-        ? ""
-        : ` If one replica is enough, \`muster databases scale ${cliNameOrId(name, id)} 1\` ends this advice.`;
+    const keep = ` If one replica is enough, \`muster databases scale ${cliNameOrId(name, id)} 1\` ends this advice.`;
     return [
       {
         kind: "database_single_replica",

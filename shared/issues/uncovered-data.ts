@@ -3,7 +3,6 @@ import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.t
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hasOldDisks } from "#shared/registry/queries/backup-intervals.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { lostInstances } from "./lost-data.ts";
 import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
@@ -41,7 +40,6 @@ const TEXTS: Readonly<Record<Gap, Pick<DetectedIssue, "kind" | "summary" | "mean
 
 export function uncoveredDataIssues(context: IssueContext): DetectedIssue[] {
   const { registry } = context;
-  if (registry.level < SINCE.volumeBackups) return [];
   const lost = new Set(lostInstances(context));
   const gapOf = gapFinder(context);
   const gaps = Map.groupBy(storedDisks(registry), (one) => {

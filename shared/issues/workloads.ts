@@ -6,7 +6,6 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { databaseNameOf } from "#shared/services/service-cluster-views.ts";
 
-import { inheritedBehaviorIssues } from "./inherited-behavior.ts";
 import { availabilityIssues } from "./instance-availability.ts";
 import {
   hasCurrentFacts,
@@ -46,7 +45,6 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
     ...unmirroredIssues(context),
     ...outdatedSecretIssues(context),
     ...availabilityIssues(context),
-    ...inheritedBehaviorIssues(context.registry),
     ...disabledServices(context),
   ];
 }

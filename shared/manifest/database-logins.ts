@@ -3,8 +3,6 @@ import { AGENT_USER, DEFAULT_USER } from "#shared/databases/proxy-user-variants.
 import { EXTRA_LOGINS_MAX, type LoginRole } from "#shared/model/database-logins.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { invalid, type Draft } from "./draft.ts";
 import { diff, sortedMap } from "./section.ts";
 
@@ -37,7 +35,6 @@ export function planLogins(
   const after = { ...(!draft.options.prunes && before), ...listed };
   const fields = diff({ logins: before }, { logins: after });
   if (fields.length === 0) return { fields, change: {} };
-  requireRulesLevel(draft.state, SINCE.loginRoles, "logins in a manifest");
   if (!ENGINES[engine].hasFurtherLogins) throw invalid(path, "further logins need Redis or PostgreSQL");
   if (Object.keys(after).length > EXTRA_LOGINS_MAX)
     throw invalid(path, `a database has at most ${EXTRA_LOGINS_MAX} further logins`);

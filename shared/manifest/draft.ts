@@ -9,7 +9,7 @@ import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Loss } from "#shared/model/data-loss-warning.ts";
 import { forecastJob } from "#shared/planner/data-loss-forecast.ts";
 import { type PlanningContext } from "#shared/planner/job-planner.ts";
-import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import { ruleAt, type Command } from "#shared/registry/command-catalog.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
@@ -171,7 +171,7 @@ export class Draft {
       for (const command of step.commands) {
         state.index += 1;
         const entry = { index: state.index, at: this.#planning.at, by: this.options.by };
-        const reduce = () => ruleOf(command.type)?.reduce(state, command, entry);
+        const reduce = () => ruleAt(state, command.type)?.reduce(state, command, entry);
         const outcome = deployer ? reduceAsDeployer(state, deployer, command, reduce) : reduce();
         // The commands after a change of a group are a forecast of the reconciler's.
         if (command.type === "scalinggroup.define") deployer = null;

@@ -11,16 +11,13 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { releasesOf } from "#shared/registry/queries/releases.ts";
-import { isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { beforeReleaseSteps } from "./before-release.ts";
 import type { DefinedGroup } from "./group-template.ts";
 import { definitionSteps, shrinksByScript, type GroupRequest } from "./reconciled-group-steps.ts";
 import { whyNotRestorable } from "./release-history.ts";
-import { groupCreation, previousProfileCreation } from "./scaling-group-spec.ts";
-import { ScriptedGroupPlan } from "./scripted-group-steps.ts";
+import { previousProfileCreation } from "./scaling-group-spec.ts";
 import { stepsOf } from "./section.ts";
 
 // The jobs of the native API's operations on one scaling group. The Senlin API shows each as an action. For a
@@ -33,21 +30,15 @@ export function creationJob(
   action: ActionRequest,
   group: DefinedGroup,
 ): JobSpec {
-  const { view, owner } = context;
+  const { owner } = context;
   const request = { ...context, path: [], action: action.action };
   const subject = clusterSubject({ ...owner, timeoutS: group.timeout_s });
-  if (isReconcilable(view.registry, undefined)) {
-    const steps = [
-      ...beforeReleaseSteps(request, { kind: "group", ...owner }, group),
-      ...definitionSteps(request, group),
-      waitStep(action.action, [owner.id]),
-    ];
-    return actionJobSpec(action, "CLUSTER_CREATE", subject, steps);
-  }
-  if (Object.keys(group.policies).length === 0)
-    return orderJobSpec(action, subject, { what: "fill" }, stepsOf(groupCreation(owner, group)));
-  requireRulesLevel(view.registry, SINCE.jobStages, "new scaling groups with policies");
-  return actionJobSpec(action, "CLUSTER_CREATE", subject, new ScriptedGroupPlan(request, group).creation());
+  const steps = [
+    ...beforeReleaseSteps(request, { kind: "group", ...owner }, group),
+    ...definitionSteps(request, group),
+    waitStep(action.action, [owner.id]),
+  ];
+  return actionJobSpec(action, "CLUSTER_CREATE", subject, steps);
 }
 
 export function resizeJob(
@@ -74,8 +65,7 @@ export function recoveryJob(action: ActionRequest, group: ScalingGroup): JobSpec
       });
 }
 
-export function restartJob({ registry }: ClusterView, action: ActionRequest, group: ScalingGroup): JobSpec {
-  requireRulesLevel(registry, SINCE.reconciledGroups, "restarts of scaling groups");
+export function restartJob(action: ActionRequest, group: ScalingGroup): JobSpec {
   if (!isReconciled(group))
     throw refused(
       `scaling group ${group.name} is managed by Senlin's actions; restart its instances with \`muster instances restart\``,
@@ -90,7 +80,6 @@ export function rollbackJob(
   by: string,
 ): JobSpec {
   const { registry } = view;
-  requireRulesLevel(registry, SINCE.rollouts, "rollbacks");
   const { desiredState, previous } = group;
   if (desiredState === undefined && group.action !== null)
     throw new AppError("elastic_cluster_locked", { cluster: group.name, action: group.actionName });
@@ -120,7 +109,6 @@ export function restoreJob(
   group: ScalingGroup,
   { by, to }: { readonly by: string; readonly to: number },
 ): JobSpec {
-  requireRulesLevel(view.registry, SINCE.releaseHistory, "rollbacks to a chosen release");
   const what = `release ${to} of scaling group ${group.name}`;
   const history = releasesOf(view.registry, group);
   if (history.length === 0)

@@ -24,20 +24,14 @@ import {
   type FieldWith,
 } from "#shared/model/instance-fields.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
-import { laterPropertiesOf } from "#shared/registry/records/instance-template.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { invalid } from "./draft.ts";
 import { describeDisk, describeVolumes, parseDisk, parseVolumes } from "./instance-spec.ts";
 import { compact, formatSize, mibOf, type Values } from "./section.ts";
 import { findGroup } from "./sections/cluster-and-hosts.ts";
 import { whyInvalidFiles } from "#shared/model/container-mounts.ts";
 import type { Https } from "#shared/model/https.ts";
-import type {
-  BehaviorField,
-  UpdateSettings,
-  WhenAllUnhealthy,
-} from "#shared/registry/records/desired-state.ts";
+import type { UpdateSettings, WhenAllUnhealthy } from "#shared/registry/records/desired-state.ts";
 import type { Health } from "#shared/model/health.ts";
 
 // Converts between a profile, and the fields of a scaling group that describe its instances.
@@ -61,8 +55,6 @@ export type DefinedGroup = GroupTemplate & {
   readonly exclusive?: true;
   readonly restart?: "on-failure";
   readonly auto_replace?: false;
-  /** No field of a spec: those of the three above that the group inherits. See ./inherited-behavior.ts. */
-  readonly inherited?: readonly BehaviorField[];
   readonly when_all_unhealthy?: WhenAllUnhealthy;
   readonly https?: Https;
   readonly size: number;
@@ -159,8 +151,6 @@ export function requireSharableFields(view: ClusterView, path: DocumentPath, gro
   if (filesRule !== null) throw invalid([...path, "files"], filesRule);
   if (group.group !== undefined && findGroup(view.registry, group.group) === undefined)
     throw invalid([...path, "group"], `the group ${group.group} does not exist`);
-  for (const [what, level] of laterPropertiesOf(profileSpecOf(group)))
-    requireRulesLevel(view.registry, level, `a scaling group with ${what}`);
 }
 
 /** Throws `bad_request` for a field that the image of a valid profile rules out. */

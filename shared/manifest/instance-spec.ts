@@ -25,7 +25,6 @@ import {
   type InstanceOptions,
 } from "#shared/registry/records/instance.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
-import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { matchDevices } from "./device-matching.ts";
 import { invalid } from "./draft.ts";
@@ -47,8 +46,6 @@ import { whyNoHttps } from "#shared/scaling-groups/balancer-backends.ts";
 import { storedHealthOf } from "#shared/model/health.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
-import { requireBackupsSupported } from "#shared/instances/backup-plans.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -135,17 +132,16 @@ export function describeInstance(
 }
 export type InstanceDescription = ReturnType<typeof describeInstance>;
 
-/** The values that a description may leave out. `had` is for an older client, whose default is one vCPU. */
+/** The values that a description may leave out. */
 export function instanceDefaults(
   { registry }: ClusterView,
   { disks, volumes }: Pick<InstanceDescription, "disks" | "volumes">,
   kind: Instance["kind"],
-  had?: number,
 ) {
   const { std } = policyOf(registry);
   const disk_template = disks.length > 0 || isSet(volumes) ? "file" : "diskless";
   return {
-    vcpus: vcpusFor(kind, defaultVcpus(registry.level, { standard: std["cpu-count"], had })),
+    vcpus: vcpusFor(kind, defaultVcpus({ standard: std["cpu-count"] })),
     spindles: std["spindle-use"],
     disk_template,
     nics: [{}],
@@ -207,15 +203,12 @@ export function defineInstance(
   );
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
   requireVariablesFit(view.registry, path, kind, secrets, existing ?? null);
-  if (spec.backup_interval_h) requireBackupsSupported(view.registry, kind);
   const serving = defineServing(context, { ...spec, ...secrets }, existing);
   const uuid = existing?.uuid ?? newUuid();
   // `invalidFields` has refused the paths of local files.
   const options = optionsOf({ ...spec, ...secrets, hvparams } as InstanceOptions);
-  const unasked = defaultVcpus(view.registry.level, { standard: std["cpu-count"], had: existing?.vcpus });
+  const unasked = defaultVcpus({ standard: std["cpu-count"], had: existing?.vcpus });
   const vcpus = vcpusFor(kind, spec.vcpus ?? unasked);
-  // A manifest's later stages are submitted by the leader, so their rules level is checked here.
-  requireRulesLevelFor(view.registry, { type: "instance.change", uuid, disks, vcpus, ...options });
   return withRoundedDiskSizes({
     uuid,
     name,
@@ -232,7 +225,7 @@ export function defineInstance(
     ...options,
     ...serving,
     ...compact({
-      backupIntervalH: storedBackupInterval(view.registry, spec.backup_interval_h, disks.length > 0),
+      backupIntervalH: storedBackupInterval(spec.backup_interval_h, disks.length > 0),
     }),
     tags: sortedTags(spec.tags ?? []),
     autoBalance: spec.auto_balance ?? true,
@@ -246,9 +239,7 @@ function defineServing(
   existing: Instance | undefined,
 ): Pick<Instance, "health" | "https"> {
   const health = spec.health && isSet(spec.health) ? storedHealthOf(spec.health) : undefined;
-  if (health) requireRulesLevel(view.registry, SINCE.healthMaps, "health checks of standalone instances");
-  if (spec.https) requireRulesLevel(view.registry, SINCE.sites, "https of standalone instances");
-  const https = spec.https && defineSite(view.registry, path, spec.https, existing?.https);
+  const https = spec.https && defineSite(path, spec.https, existing?.https);
   const rule =
     https && !isSame(https, existing?.https) ? whyNoHttps(view, { id: existing?.uuid ?? "" }) : null;
   if (rule !== null) throw invalid([...path, "https"], rule);

@@ -37,7 +37,6 @@ import { noteDefaultMemory } from "./omitted-fields.ts";
 import { addPulledImages } from "./pulled-images.ts";
 import { withCreationBatches } from "#shared/planner/creation-batches.ts";
 import { healthWaitStages } from "#shared/instances/health-wait.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { formatStagedChanges, stagedChanges } from "#shared/registry/queries/staged-changes.ts";
 import { deployerManifest, requireOwnImages } from "./deployer-manifest.ts";
 
@@ -122,7 +121,7 @@ function guardOtherCluster(
   losses.set(text, sideEffectLoss(text));
 }
 
-export function applyJobSpec({ action, changes, stages, locks, state }: Draft): JobSpec {
+export function applyJobSpec({ action, changes, stages, locks }: Draft): JobSpec {
   return {
     ops: [
       {
@@ -131,7 +130,7 @@ export function applyJobSpec({ action, changes, stages, locks, state }: Draft): 
         steps: [stageStep(0), { do: "answer", result: null }],
       },
     ],
-    stages: withCreationBatches(stages, state.level),
+    stages: withCreationBatches(stages),
     locks: [...locks].map((object) => ({ object })),
   };
 }
@@ -147,24 +146,13 @@ export function isApplying(job: Job): boolean {
 /** Describes a cluster. `notes` name what an empty cluster needs besides the manifest. */
 export function exportManifest(
   view: ClusterView,
-  {
-    namesOrigin,
-    namesSharding = false,
-    ...options
-  }: Pick<ExportContext, "showsSecrets" | "openLogins"> & {
-    readonly namesOrigin: boolean;
-    readonly namesSharding?: boolean;
-  },
+  options: Pick<ExportContext, "showsSecrets" | "openLogins">,
 ): { readonly manifest: Values; readonly notes: string[] } {
   const notes: string[] = [];
-  const { cluster, level } = view.registry;
-  const hasNewFields = namesOrigin && level >= SINCE.exportedFrom;
-  const hasSharding = namesSharding && level >= SINCE.databaseChanges;
+  const { cluster } = view.registry;
   const manifest = compact({
-    exported_from: hasNewFields && cluster !== null ? { name: cluster.name, id: cluster.id } : null,
-    ...Object.fromEntries(
-      SECTIONS.map((one) => [one.key, one.export({ ...options, view, hasNewFields, hasSharding, notes })]),
-    ),
+    exported_from: cluster !== null ? { name: cluster.name, id: cluster.id } : null,
+    ...Object.fromEntries(SECTIONS.map((one) => [one.key, one.export({ ...options, view, notes })])),
   });
   const secrets = [...view.registry.secrets.keys()].toSorted(byText);
   if (secrets.length > 0)

@@ -13,7 +13,6 @@ import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { invalid } from "./draft.ts";
 import { shortened } from "./group-shorthand.ts";
 import { profileSpecOf, type DefinedGroup } from "./group-template.ts";
-import { namedFields } from "./inherited-behavior.ts";
 import {
   describeScalingGroup,
   namedBindings,
@@ -23,6 +22,7 @@ import {
 } from "./scaling-group-spec.ts";
 import { isSame } from "./section.ts";
 import { healthPathOf } from "#shared/model/health.ts";
+import { endingInheritance } from "#shared/registry/level-6/readers.ts";
 
 export interface GroupRequest {
   readonly view: ClusterView;
@@ -49,7 +49,6 @@ export function definitionSteps(
   const formerHealth = existing && healthPathOf(shortened(describeScalingGroup(view, existing)).health);
   const movesHealth =
     health !== null && formerHealth !== undefined && existing?.desiredState?.health === null;
-  const named = namedFields(existing?.desiredState, desired);
   const definition = changeStep(
     {
       type: "scalinggroup.define",
@@ -69,7 +68,7 @@ export function definitionSteps(
       ...(desired.restart && { restart: desired.restart }),
       ...(desired.auto_replace === false && { auto_replace: false }),
       ...(desired.when_all_unhealthy && { when_all_unhealthy: desired.when_all_unhealthy }),
-      ...(named.length > 0 && { named }),
+      ...endingInheritance(existing?.desiredState),
       ...(desired.https && { https: desired.https }),
       policies: bindings.map(({ binding }) => binding),
       specs: {

@@ -64,7 +64,7 @@ function* groupDowntime(planning: PlanningContext, id: string): Steps<string | n
   const group = planning.clusterView.registry.scalingGroups.get(id);
   if (group === undefined) return null;
   // A forecast stores nothing, so any unused ID will do for its action.
-  const job = restartJob(planning.clusterView, { action: id, cause: "RPC Request", inputs: {} }, group);
+  const job = restartJob({ action: id, cause: "RPC Request", inputs: {} }, group);
   const { losses } = yield* forecastJob(planning, job, NO_REPORTS);
   return losses.find(isGroupDowntime)?.text ?? null;
 }

@@ -6,9 +6,7 @@ import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { retainedEntryOf } from "#shared/model/retained-files.ts";
 import { assignedHostOf, isStandalone } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { retainsFiles } from "#shared/registry/queries/retained-files.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { Draft } from "./draft.ts";
 
 /** Returns what a finished plan says about the disks that it removes, beyond the loss of each. */
@@ -18,13 +16,7 @@ export function retentionNotes(draft: Draft): string[] {
     losesDisk(one, state.instances.get(one.uuid)),
   );
   const deleted = losing.filter(({ uuid }) => !state.instances.has(uuid));
-  const isErasing = state.level < SINCE.retainedFiles && deleted.some((one) => !retainsFiles(state, one));
-  const tooOld = "until all hosts run muster 0.6, the disks of a deleted instance are erased at once";
-  return [
-    ...(isErasing ? [warningLine(tooOld)] : []),
-    ...fullHostWarnings(draft, losing),
-    ...renameNotes(draft, deleted.filter(isStandalone)),
-  ];
+  return [...fullHostWarnings(draft, losing), ...renameNotes(draft, deleted.filter(isStandalone))];
 }
 
 function losesDisk({ disks, deleting, installed }: Instance, after: Instance | undefined): boolean {
@@ -61,7 +53,7 @@ function renameNotes({ before, state }: Draft, [former, ...others]: readonly Ins
   );
   if (successor === undefined || more.length > 0) return [];
   const { name } = successor;
-  const isRetained = state.level >= SINCE.retainedFiles && !DISK_TEMPLATES[former.diskTemplate].inVolumes;
+  const isRetained = !DISK_TEMPLATES[former.diskTemplate].inVolumes;
   const later = `, or run \`muster instances restore ${name} --retained ${retainedEntryOf(former)}\` afterwards`;
   return [
     `Instance ${name} starts with empty disks. To give it those of ${former.name}, first stop that and run \`muster instances rename ${former.name} ${name}\`${isRetained ? later : ""}.`,

@@ -38,30 +38,25 @@ import {
 import { isRecord } from "#shared/lib/json.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { ownedId } from "#shared/registry/queries/reconciled-groups.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { asPolicies, shortened, withPortPolicy } from "./group-shorthand.ts";
-import { defineBehavior, describeBehavior, requireScriptedBehavior } from "./inherited-behavior.ts";
+import { defineBehavior, describeBehavior, requireScriptedBehavior } from "./group-behavior.ts";
 import { invalidFields, isSet } from "#shared/model/instance-fields.ts";
 import { defaultVcpus } from "#shared/model/vcpus.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedHealthOf, type HealthMap } from "#shared/model/health.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
-import { requireBackupsSupported } from "#shared/instances/backup-plans.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Converts between a scaling group with its profile and policies, and its description as a scaling group.
 
 const TIMEOUT_S_DEFAULT = 3600;
 
-/** The values that a description may leave out. `had` is for an older client, whose default is one vCPU. */
-export function scalingGroupDefaults({ registry }: ClusterView, had?: number) {
-  return {
-    vcpus: defaultVcpus(registry.level, { had }),
-    min: 0,
-    timeout_s: TIMEOUT_S_DEFAULT,
-    when_all_unhealthy: "wait",
-  };
-}
+/** The values that a description may leave out. */
+export const SCALING_GROUP_DEFAULTS = {
+  vcpus: defaultVcpus(),
+  min: 0,
+  timeout_s: TIMEOUT_S_DEFAULT,
+  when_all_unhealthy: "wait",
+};
 
 function typedSpecOf({ type, spec }: Pick<Profile, "type" | "spec">): TypedSpec {
   const at = type.lastIndexOf("-");
@@ -163,8 +158,8 @@ export function defineScalingGroup(
   const hasDisks = reconciles && (isSet(spec.disks) || isSet(spec.volumes));
   const template = profileSpecOf({
     ...others,
-    ...compact({ backup_interval_h: storedBackupInterval(view.registry, hours, hasDisks) }),
-    vcpus: spec.vcpus ?? defaultVcpus(view.registry.level, { had: before?.vcpus }),
+    ...compact({ backup_interval_h: storedBackupInterval(hours, hasDisks) }),
+    vcpus: spec.vcpus ?? defaultVcpus({ had: before?.vcpus }),
   });
   requireStorable(path, template, { metadata, config });
   requireSharableFields(view, path, { ...others, ...(hours && { backup_interval_h: hours }) });
@@ -181,8 +176,8 @@ export function defineScalingGroup(
   const short = {
     ...describeProfile(view, typed),
     ...compact({ port: spec.port, health: spec.health && storedHealthOf(spec.health), update: spec.update }),
-    ...(spec.https && { https: defineSite(view.registry, path, spec.https, before?.https) }),
-    ...(reconciles && defineBehavior(view.registry, spec, before)),
+    ...(spec.https && { https: defineSite(path, spec.https, before?.https) }),
+    ...(reconciles && defineBehavior(spec)),
     size,
     min,
     max,
@@ -193,7 +188,6 @@ export function defineScalingGroup(
   };
   const { kind } = pinImage(view, short.image ?? "");
   requireVariablesFit(view.registry, path, kind, short, before);
-  if (hours) requireBackupsSupported(view.registry, kind);
   for (const field of ["health", "https"] as const)
     if (spec[field] !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")
       throw invalid([...path, field], "is for programs and containers, since a VM has no port on its host");
@@ -203,28 +197,21 @@ export function defineScalingGroup(
     if (spec.port === HTTPS_PORT)
       throw invalid([...path, "port"], `must not be ${HTTPS_PORT}, which https uses`);
   }
-  if (!reconciles) requireScriptedBehavior(view.registry, path, spec);
+  if (!reconciles) requireScriptedBehavior(path, spec);
   const group = reconciles ? withPortPolicy(short) : asPolicies(short);
   if (typeof group !== "string") return withStoredForm(group, before);
-  requireRulesLevel(
-    view.registry,
-    SINCE.reconciledGroups,
-    group === "health" ? "health checks without a port" : "update settings",
-  );
   throw invalid(
     [...path, group],
     "needs a policy instead, because Senlin's actions manage the scaling group",
   );
 }
 
-/** A mere path is not checked like this, so that what 0.5.0 has accepted stays valid. */
 function requireHealthMapFits(
   view: ClusterView,
   path: DocumentPath,
   group: DefinedGroup,
   health: HealthMap,
 ): void {
-  requireRulesLevel(view.registry, SINCE.healthMaps, "health as a map");
   const template = instanceTemplateOf(view, group);
   if (typeof template === "string") return;
   const problem = invalidFields(view.registry, template, { health, nics: group.nics }).find(
@@ -247,12 +234,7 @@ function withStoredForm(group: DefinedGroup, before: DefinedGroup | null): Defin
 /** Returns the spec of a group in which the given fields are replaced. `update` is merged. */
 export function patchedScalingGroup(current: DefinedGroup, patch: ScalingGroupSpec): object {
   // Given policies include the load balancer, and with it the health path if they name one.
-  const {
-    size: _size,
-    inherited: _inherited,
-    health,
-    ...base
-  } = patch.policies === undefined ? shortened(current) : current;
+  const { size: _size, health, ...base } = patch.policies === undefined ? shortened(current) : current;
   const hasPath = Object.values(patch.policies ?? {}).some(
     ({ properties: { health_monitor: monitor } }) => isRecord(monitor) && "url_path" in monitor,
   );

@@ -17,10 +17,6 @@ export type Values = Readonly<Record<string, unknown>>;
 export interface ExportContext {
   readonly view: ClusterView;
   readonly showsSecrets: boolean;
-  /** Whether the client and all hosts accept the fields that 0.5.0 has added. */
-  readonly hasNewFields: boolean;
-  /** Whether they accept the section `sharding`. */
-  readonly hasSharding: boolean;
   readonly openLogins: DecryptLogins;
   readonly notes: string[];
 }

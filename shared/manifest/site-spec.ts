@@ -1,27 +1,18 @@
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import { isWildcard, namesOf, type Https, type HttpsSpec } from "#shared/model/https.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { invalid } from "./draft.ts";
 import { compact } from "./section.ts";
 
 /**
  * Returns the stored form of a workload's `https`, and throws if it is invalid. A site keeps its `redirect` unless the
- * spec names it, so that one from before `SINCE.sites` does not open port 80 by itself.
+ * spec names it, so that no change opens port 80 by itself.
  */
-export function defineSite(
-  registry: Readonly<RegistryState>,
-  path: DocumentPath,
-  spec: HttpsSpec,
-  before: Https | undefined,
-): Https {
-  requireRulesLevel(registry, SINCE.https, "https");
+export function defineSite(path: DocumentPath, spec: HttpsSpec, before: Https | undefined): Https {
   const given = longFormOf(spec);
   const { certificate } = given;
   const names = [...new Set(namesOf(given).map((name) => name.toLowerCase()))];
   const prefix = given.path?.replace(/\/$/, "");
-  const isNew = registry.level >= SINCE.sites && (before === undefined || certificate === undefined);
+  const isNew = before === undefined || certificate === undefined;
   const redirect = given.redirect ?? before?.redirect ?? (isNew || undefined);
   const https = {
     host: names.length === 1 ? names.join() : names,
@@ -29,9 +20,6 @@ export function defineSite(
     ...(prefix && { path: prefix }),
     ...(redirect !== undefined && { redirect }),
   };
-  if (certificate === undefined) requireRulesLevel(registry, SINCE.sites, "https without a certificate");
-  if (names.length > 1 || names.some(isWildcard) || prefix || redirect !== undefined)
-    requireRulesLevel(registry, SINCE.sites, "https with several names, a wildcard, a path or redirect");
   const rule = certificate === undefined ? names.map(whyNoAcme).find((one) => one !== null) : undefined;
   if (rule !== undefined) throw invalid([...path, "https"], `needs a certificate, because ${rule}`);
   return https;

@@ -34,7 +34,7 @@ interface Workload {
 
 export function* applyWorkloads(
   draft: Draft,
-  { instances = {}, scaling_groups: groups = {}, exported_from: origin }: Manifest,
+  { instances = {}, scaling_groups: groups = {} }: Manifest,
 ): Steps<void> {
   const all: readonly Workload[] = [
     ...Object.entries(instances).map(([name, spec]) => ({
@@ -49,7 +49,7 @@ export function* applyWorkloads(
       name,
       spec,
       isGroup: true,
-      plan: () => planGroup(draft, name, spec, { isExport: origin !== undefined }),
+      plan: () => planGroup(draft, name, spec),
     })),
   ];
   for (const { name, isGroup, spec } of all)

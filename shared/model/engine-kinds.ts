@@ -1,6 +1,5 @@
 import { Type, type Static } from "typebox";
 
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import {
   VCLOCK_COMPARATOR,
   OFFSET_COMPARATOR,
@@ -50,8 +49,6 @@ interface EngineKindTraits {
   /** Whether the data lives on disk rather than in memory, and a database has the fields of storage-fields.ts. */
   readonly hasStorageFields: boolean;
   readonly defaultDurability: "fast" | "safe";
-  /** The rules level from which a cluster can run the engine. */
-  readonly sinceLevel: number;
   /** Names that no login can have, and so no new database, whose login takes its name. */
   readonly reservedNames: RegExp | null;
   /** The port at which clients expect the engine. */
@@ -109,7 +106,6 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     memory: { option: "memtx_memory", defaultBytes: 256 * 2 ** 20 },
     hasStorageFields: false,
     defaultDurability: "fast",
-    sinceLevel: 1,
     reservedNames: null,
     usualPort: 3301,
     package: "tarantool",
@@ -141,7 +137,6 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     memory: { option: "maxmemory", defaultBytes: null },
     hasStorageFields: false,
     defaultDurability: "fast",
-    sinceLevel: 1,
     reservedNames: null,
     usualPort: 6379,
     package: "redis-server",
@@ -173,7 +168,6 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     memory: { option: POSTGRES_OPTIONS.memory, defaultBytes: POSTGRES_MEMORY_BYTES },
     hasStorageFields: true,
     defaultDurability: "safe",
-    sinceLevel: SINCE.postgres,
     reservedNames: /^(?:pg_|(?:public|none|postgres|template[01]|walsender|replicator)$)/,
     usualPort: 5432,
     package: "postgresql",

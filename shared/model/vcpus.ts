@@ -1,7 +1,6 @@
 import { Type } from "typebox";
 
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // An instance's `vcpus` is what placement reserves for it, and also its CPU limit. A program or container may have a
 // fraction, or 0: it then reserves nothing, and may use one CPU.
@@ -33,11 +32,11 @@ export function wholeVcpusOf(instance: Sized): number {
  * Returns the `vcpus` of a spec that names none. `standard` is the instance policy's size, which is a request unless it
  * is 1. A workload that `had` 1 keeps it, since that was the default: an unchanged manifest must change nothing.
  */
-export function defaultVcpus(
-  level: number,
-  { standard = 1, had }: { readonly standard?: number; readonly had?: number | undefined } = {},
-): number {
-  return level < SINCE.fractionalVcpus || standard !== 1 || had === 1 ? standard : 0;
+export function defaultVcpus({
+  standard = 1,
+  had,
+}: { readonly standard?: number; readonly had?: number | undefined } = {}): number {
+  return standard !== 1 || had === 1 ? standard : 0;
 }
 
 /** A VM always reserves its vCPUs. */

@@ -1,6 +1,5 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { databases } from "#shared/registry/queries/databases.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -17,7 +16,7 @@ export function authorityReplacementLosses(before: State, after: State): Loss[] 
   const alternative =
     nextAuthority !== undefined
       ? "This also discards the pending renewal. Unless the CA's key has leaked, finish that with `muster ca switch` instead."
-      : `Unless the CA's key has leaked, add --overlap instead, which cuts off no client${before.level < SINCE.authorityOverlap ? " and needs muster 0.6 on all hosts" : ""}.`;
+      : `Unless the CA's key has leaked, add --overlap instead, which cuts off no client${""}.`;
   return [
     requestedLoss(
       "writes",

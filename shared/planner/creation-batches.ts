@@ -14,7 +14,6 @@ import { tryCommand } from "#shared/registry/command-catalog.ts";
 import { JOB_CHARS_MAX, JOB_LOG_CHARS_MAX, JOB_REPORT_LINES_MAX } from "#shared/registry/limits.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Creates a manifest's new instances side by side. Whatever an instance must wait for is a stage of its own, so
 // consecutive creations are independent.
@@ -33,8 +32,7 @@ export const CreationBatch = Type.Object({
 export type CreationBatch = Static<typeof CreationBatch>;
 
 /** Merges consecutive stages that each create one instance. */
-export function withCreationBatches(stages: Stage[], level: number): Stage[] {
-  if (level < SINCE.creationBatches) return stages;
+export function withCreationBatches(stages: Stage[]): Stage[] {
   const batches: { text: string; readonly first: Stage; readonly orders: unknown[]; chars: number }[] = [];
   for (const stage of stages) {
     const order = creationIn(stage);

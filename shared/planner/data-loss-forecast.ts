@@ -144,7 +144,7 @@ function* simulateCommands(
   try {
     for (const command of all) {
       const refused = tryCommand(transaction.state, command, at);
-      refusal ??= checkRulesLevel(registry, command, undefined, at) ?? refused;
+      refusal ??= checkRulesLevel(registry, command, at) ?? refused;
       yield;
     }
     after = {

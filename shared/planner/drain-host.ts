@@ -12,7 +12,7 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { JOB_STEP_MS_MAX, JOBS_LIVE_MAX, JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { liveChildrenOf, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { isInService, nameOf } from "#shared/registry/queries/members.ts";
-import { JobEnd, type Condition, type Job } from "#shared/registry/records/job.ts";
+import type { Job } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { Count, Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -173,29 +173,4 @@ function reasonOf(move: Job | undefined): string {
   const error = move.ops[0]?.error ?? null;
   const text = error === null ? `its job ended with status ${move.status}` : AppError.of(error).message;
   return `: ${text.slice(0, REASON_CHARS_MAX).toWellFormed()} (job ${move.id})`;
-}
-
-/** How many moves a drain submits below `SINCE.childJobs`, where they all enter the queue at once. */
-export const QUEUED_MOVES_MAX = JOBS_LIVE_MAX / 2;
-
-/** The drain for a leader that may not know its orders: it waits for moves that are already submitted. */
-export function queuedDrainJob(host: Host, moves: readonly number[], omitted: number): JobSpec {
-  const batches = [...Map.groupBy(moves, (_, index) => Math.floor(index / JOBS_RUNNING_MAX)).values()];
-  const untilAll = (is: Condition["is"]): StepSpec[] =>
-    batches.map((batch) => ({
-      do: "until",
-      conditions: batch.map((id) => ({ topic: "jobs", id: String(id), is })),
-      timeout_ms: JOB_STEP_MS_MAX,
-    }));
-  const rest = refusedPlan(
-    `finish draining ${host.name}`,
-    `${omitted} instances remain; drain the host again`,
-  );
-  return jobSpecOf([
-    drainOperation(host, [
-      ...untilAll({ field: "status", in: JobEnd.enum, or_gone: true }),
-      ...untilAll({ field: "status", in: ["success"], never: ["error", "canceled"], or_gone: true }),
-      ...(omitted > 0 ? rest.steps : []),
-    ]),
-  ]);
 }

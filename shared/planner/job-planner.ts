@@ -6,7 +6,6 @@ import {
   ACTION_ORDERS,
   actionSteps,
   isActionDue,
-  hasQueueLock,
   type ActionOrder,
 } from "#shared/scaling-groups/action-job-specs.ts";
 import { movePlan } from "#shared/scaling-groups/plans/move-backend.ts";
@@ -42,7 +41,6 @@ import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { forecastChange } from "#shared/scaling-groups/reconciler/forecast.ts";
 import { CreationBatch, creationBatchPlan } from "./creation-batches.ts";
 import { splitLargeSteps } from "#shared/scaling-groups/plans/split-large-steps.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
@@ -103,7 +101,7 @@ export function plansFor(planning: PlanningContext): Plans | null {
       const { stages = [] } = registry.jobStages.get(String(id)) ?? {};
       const operation = { params: currentOpOf(due)?.params ?? {}, stages, action: actionIdOf(due), job: due };
       const { steps, log, children = [] } = planOf(dryRunContext, operation, order);
-      const parts = registry.level < SINCE.largePlans ? steps : splitLargeSteps(steps);
+      const parts = splitLargeSteps(steps);
       const plan = { id, turn, steps: parts as Plans["plans"][number]["steps"], log: [...log] };
       plans.push(plan);
       // Planning ends here, because the IDs of the children are not known before the plan commits.
@@ -132,15 +130,13 @@ function childOf({ id, by }: Job, spec: JobSpec): NonNullable<Plans["children"]>
 }
 
 /**
- * Prepares a job spec for submission. Its orders are expanded immediately for a dry run, or if the leader may be too
- * old for them; queued orders predate that rules level. Throws `bad_request` for an invalid order.
+ * Prepares a job spec for submission. Its orders are expanded immediately only for a dry run.
+ * Throws `bad_request` for an invalid order.
  */
 export function prepareJob(planning: PlanningContext, spec: JobSpec): JobSpec {
-  const { level } = planning.clusterView.registry;
   for (const { steps } of spec.ops)
     for (const step of steps) if (step.do === "plan") requireValidOrder(step.order);
-  const isDeferred = spec.dry_run !== true && (level >= SINCE.orders || hasQueueLock(spec));
-  return isDeferred ? spec : runToCompletion(expandJob(planning, spec));
+  return spec.dry_run === true ? runToCompletion(expandJob(planning, spec)) : spec;
 }
 
 /** Simulates a job's start on the current state, and passes the resulting state to `inspect`. */

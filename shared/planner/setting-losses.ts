@@ -10,7 +10,11 @@ import { assignedSettings } from "#shared/registry/queries/settings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
-import { IMAGE_RETENTION_SETTING, UNUSED_VERSIONS_KEPT } from "#shared/registry/queries/image-retention.ts";
+import {
+  IMAGE_RETENTION_SETTING,
+  removesImageVersions,
+  UNUSED_VERSIONS_KEPT,
+} from "#shared/registry/queries/image-retention.ts";
 import { hasDatabases } from "#shared/registry/queries/databases.ts";
 
 type State = Readonly<RegistryState>;
@@ -91,18 +95,13 @@ const RULES: Readonly<Record<string, Rule>> = {
   },
   [IMAGE_RETENTION_SETTING]: {
     matters: ({ images }) => images.values().some(({ expires }) => expires),
-    lossOf: ({ from = "auto", to = "auto" }, { cluster }) => {
-      const isOn = (value: SettingValue) =>
-        value === "on" || (value === "auto" && !cluster?.predatesImageRetention);
-      return (
-        isOn(to) &&
-        !isOn(from) &&
-        requestedLoss(
-          "data",
-          `Of the unused image versions that a manifest added, only the ${UNUSED_VERSIONS_KEPT} newest of each image stay.`,
-        )
-      );
-    },
+    lossOf: ({ from, to }, state) =>
+      removesImageVersions(state, to) &&
+      !removesImageVersions(state, from) &&
+      requestedLoss(
+        "data",
+        `Of the unused image versions that a manifest added, only the ${UNUSED_VERSIONS_KEPT} newest of each image stay.`,
+      ),
   },
   "database.backup_path": BACKUP_LOCATION,
   "database.backup_s3_endpoint": BACKUP_LOCATION,

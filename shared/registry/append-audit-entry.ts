@@ -9,7 +9,6 @@ import {
   type AuditEntry,
 } from "#shared/registry/records/audit.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { RegistryState } from "./state.ts";
 import { recordAt } from "./tables.ts";
 
@@ -28,7 +27,7 @@ export function audit(
 ): void {
   const isFromClient = via !== undefined || command.type === "member.add";
   const isEvent = command.type === "audit.record";
-  if (!isFromClient || state.level < SINCE.audit || (touched.length === 0 && !isEvent)) return;
+  if (!isFromClient || (touched.length === 0 && !isEvent)) return;
   const { action, objects } = isEvent ? command : describeChange(state, command, touched);
   const id = state.nextAuditId;
   state.nextAuditId += 1;

@@ -2,7 +2,7 @@ import { assert } from "#shared/lib/assert.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { audit } from "./append-audit-entry.ts";
 import type { Command } from "./command-catalog.ts";
-import { decodeCommand, type Decoded } from "./decode-command.ts";
+import { decodeCommand, foundingLevelOf, type Decoded } from "./decode-command.ts";
 import type { Envelope } from "./command-envelope.ts";
 import { extendResultChain, rehashRecords } from "./state-hash.ts";
 import { digestOfRequest, lookupIdempotencyKey, storeIdempotencyKey, scopedKey } from "./idempotency-keys.ts";
@@ -13,28 +13,10 @@ import { checkWritePermission } from "./permissions.ts";
 import { checkSession } from "./command-deduplication.ts";
 import type { Change, CommandResult, RegistryState } from "./state.ts";
 import { updateChangedAt, versionOf, updateRecordVersions } from "./record-versions.ts";
-
-/** A replicated log entry; structurally identical to the consensus layer's type. */
-export interface LogEntry {
-  readonly index: number;
-  readonly term: number;
-  readonly kind: "noop" | "command" | "config";
-  /** The log entry's payload: for a `command` entry, an `Envelope` in JSON. */
-  readonly data: string;
-}
-
-export interface Applied {
-  /** The applied command's envelope. Null if the log entry has no command or its envelope cannot be read. */
-  readonly envelope: Envelope | null;
-  readonly result: CommandResult | null;
-  readonly changes: readonly Change[];
-  /** True for a retried command or idempotency key: the stored result is returned and nothing changes. */
-  readonly repeated: boolean;
-  /** Index of the entry that took effect: an earlier one when a command or its key is repeated, else this entry's own. */
-  readonly effectIndex: number;
-  /** If this version cannot apply the entry: the cause and the remedy. The state is unchanged. */
-  readonly halted: string | null;
-}
+import type { Applied, LogEntry } from "./log-entry.ts";
+import { SUPPORTED_LEVEL } from "./rules-level.ts";
+import { frozenRules } from "#shared/registry/frozen/frozen-rules.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 /**
  * Applies the next committed entry in place. Deterministic: the same entries give every agent the same state and
@@ -42,9 +24,19 @@ export interface Applied {
  */
 export function applyEntry(state: RegistryState, entry: LogEntry): Applied {
   assert(entry.index === state.index + 1, "entries are applied one by one, in order");
+  if (state.cluster === null) state.level = foundingLevelOf(entry) ?? state.level;
+  if (state.level < SUPPORTED_LEVEL) {
+    const frozen = frozenRules().applyEntry(state, entry);
+    if (!isRaiseBeyond(frozen)) return frozen;
+  }
   const applied = decodeAndApply(state, entry);
   if (applied.halted === null) extendResultChain(state, applied.result);
   return applied;
+}
+
+/** The frozen rules halt at the raise to a level that they lack, and leave the state as it was. */
+function isRaiseBeyond({ halted, envelope }: Applied): boolean {
+  return halted !== null && isRecord(envelope?.command) && envelope.command["type"] === "level.raise";
 }
 
 function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
@@ -52,7 +44,7 @@ function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
     advance(state, entry);
     return { ...NO_EFFECT, effectIndex: entry.index };
   }
-  const decoded = decodeCommand(entry.data, state.level);
+  const decoded = decodeCommand(entry.data);
   if (decoded.kind === "unknown") {
     const halted = `entry ${entry.index} is ${decoded.name}, which this version does not know; upgrade this agent`;
     return { ...NO_EFFECT, envelope: decoded.envelope, effectIndex: state.index, halted };

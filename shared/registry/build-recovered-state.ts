@@ -19,14 +19,14 @@ import { rackOf, sharedSettings, findDuplicateMember } from "#shared/registry/re
 import { recordSet, recordDeleted, type Touched } from "#shared/registry/reducers/result-types.ts";
 import { vacateMemberSlot } from "#shared/registry/reducers/member-replacement.ts";
 import type { RegistryState } from "./state.ts";
-import { cloneState } from "./state-transaction.ts";
-import { collectionsAt } from "./tables.ts";
+import { COLLECTIONS } from "./tables.ts";
 import { updateRecordVersions } from "./record-versions.ts";
 import { deleteJoinTokens } from "#shared/registry/reducers/join-token.ts";
 import { ancestryAfterRecovery } from "#shared/registry/queries/backup-ids.ts";
 import { AWAITS_DATA, usesData } from "#shared/registry/queries/awaited-data.ts";
 import { recoverTasks } from "#shared/registry/reducers/task.ts";
 import { forgetOriginalHosts } from "./forget-original-hosts.ts";
+import { atSupportedLevel } from "./raise-copy.ts";
 
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;
@@ -48,7 +48,7 @@ export interface Recovery {
 
 /**
  * Builds the state with which a single host recovers a cluster from a registry copy after quorum is lost. Does not
- * modify the copy.
+ * modify the copy. The state has this version's rules level, whatever the copy's.
  *
  * Nothing that lost members hold may match the new state: the index and ID counters jump, the term increases, and all
  * other members are failed until they rejoin. Unfinished joins are dropped with their peer IDs, as are unused join
@@ -60,14 +60,14 @@ export interface Recovery {
  * error for settings and racks.
  */
 export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery): RegistryState {
-  const { cluster } = copy;
+  const state = atSupportedLevel(copy);
+  const { cluster } = state;
   if (cluster === null) {
     throw new AppError("config_error", {
       field: "action",
       rule: "the registry copy does not contain a cluster",
     });
   }
-  const state = cloneState(copy);
   advance(state, recovery.at);
   const { isRehearsal = false, member } = recovery;
   const forgotten = isRehearsal ? forgetOriginalHosts(state, member.software_version) : [];
@@ -75,7 +75,7 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
   // The host's start count may have been reset; a lower session number would be rejected as stale forever.
   state.sessions.delete(record.peer);
   const { incarnation, lineage } = recovery;
-  const ancestry = lineage && ancestryAfterRecovery(copy, { lineage, host: record.name, atMs: state.at });
+  const ancestry = lineage && ancestryAfterRecovery(state, { lineage, atMs: state.at });
   state.cluster = { ...cluster, incarnation, recoveredAt: state.at, ...(ancestry && { ancestry }) };
   if (isRehearsal) state.cluster = { ...state.cluster, rehearsal: { started: [] } };
   const touched: readonly Touched[] = [
@@ -101,8 +101,7 @@ function advance(state: RegistryState, at: EpochMs): void {
   state.elapsedMs += Math.min(passedMs, LOG_TIME_JUMP_MS_MAX);
   state.index += RECOVERY_INDEX_GAP;
   state.term += 1;
-  // A snapshot has no counters for collections of later rules levels.
-  for (const { name, counter } of collectionsAt(state.level)) {
+  for (const { name, counter } of COLLECTIONS) {
     // Audit entry IDs are never referenced, so a recovery need not advance their counter.
     if (counter !== null && name !== "audit") state[counter] += RECOVERY_ID_GAP;
   }
@@ -137,8 +136,8 @@ function ownRecord(
     addedAt: isSamePeer ? slot.addedAt : state.at,
     failedAt: null,
     ...(tookOverAt === undefined ? {} : { tookOverAt }),
-    ...inheritedMemberFields(slot, state.level),
-    ...addressChangeOf(slot, member.addr, state),
+    ...inheritedMemberFields(slot),
+    ...addressChangeOf(slot, member.addr, state.index),
   };
   return { slot, record };
 }

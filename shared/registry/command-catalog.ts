@@ -26,7 +26,6 @@ import { nodeRules } from "#shared/registry/reducers/database-node.ts";
 import { profileRules } from "#shared/registry/reducers/profile-and-policy.ts";
 import { receiverRules } from "#shared/registry/reducers/webhook-receiver.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
-import { replicaSetTransactionRules } from "#shared/registry/reducers/legacy/replica-set-transaction.ts";
 import { revocationRules } from "#shared/registry/reducers/user-revocation.ts";
 import { routerRules } from "#shared/registry/reducers/vshard-router.ts";
 import type { Rule } from "#shared/registry/reducers/define-command.ts";
@@ -49,6 +48,8 @@ import type { RegistryState } from "./state.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { rehearsalRules } from "#shared/registry/reducers/rehearsal.ts";
+import { frozenRules } from "#shared/registry/frozen/frozen-rules.ts";
+import { SUPPORTED_LEVEL } from "./rules-level.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -69,7 +70,6 @@ export const RULES = {
   ...tagRules,
   ...memberRoleRules,
   ...replicaSetRules,
-  ...replicaSetTransactionRules,
   ...routerRules,
   ...shardingRules,
   ...configurationRules,
@@ -119,8 +119,17 @@ export function ruleOf(type: string): Rule | undefined {
 /** A map, because indexing `RULES` with freshly parsed JSON strings makes V8 deoptimize several times a second. */
 const BY_TYPE = new Map(Object.entries(RULES) as [string, Rule][]);
 
+/** Returns the rule that the next log entry of this type would get, for a forecast. */
+export function ruleAt({ level }: Pick<RegistryState, "level">, type: string): Rule | undefined {
+  return level < SUPPORTED_LEVEL ? frozenRules().ruleOf(type) : ruleOf(type);
+}
+
 /** Applies a command to a copy or a transaction as the next log entry would. Returns its refusal, or null. */
 export function tryCommand(state: RegistryState, command: Command, at: EpochMs): Refusal | null {
-  const outcome = ruleOf(command.type)?.reduce(state, command, { index: state.index + 1, at, by: "agent" });
+  const outcome = ruleAt(state, command.type)?.reduce(state, command, {
+    index: state.index + 1,
+    at,
+    by: "agent",
+  });
   return outcome?.ok === false ? outcome.refusal : null;
 }

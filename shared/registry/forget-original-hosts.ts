@@ -11,7 +11,7 @@ const NO_ADDRESS = "0.0.0.0";
 
 /**
  * Replaces each member by a vacant slot, as if an empty host had taken it. Its data is then lost, and a host can join
- * with its uid. The slots have `version`, so that they hold back no rules level, and no older agent can join.
+ * with its uid. The slots have `version`, so that status reports no incomplete upgrade.
  */
 export function forgetOriginalHosts(state: RegistryState, version: string): Touched[] {
   const slots = membersByUid(state).flatMap(({ engines: _engines, ...original }) => {

@@ -2,7 +2,7 @@ import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { ownsMemberSlot } from "#shared/registry/queries/members.ts";
 import { rackIds } from "#shared/registry/queries/racks.ts";
 import type { RegistryState } from "./state.ts";
-import { collectionsAt, recordsOf, type Collection } from "./tables.ts";
+import { COLLECTIONS, recordsOf, type Collection } from "./tables.ts";
 
 /** Lists violated registry invariants. Runs on snapshot load, so a corrupt one is rejected, not propagated. */
 export function invariantViolations(state: Readonly<RegistryState>): readonly string[] {
@@ -11,7 +11,7 @@ export function invariantViolations(state: Readonly<RegistryState>): readonly st
 
 export function* invariantViolationsInSteps(state: Readonly<RegistryState>): Steps<readonly string[]> {
   const out: string[] = [];
-  for (const collection of collectionsAt(state.level)) yield* checkCollection(state, collection, out);
+  for (const collection of COLLECTIONS) yield* checkCollection(state, collection, out);
   checkMembers(state, out);
   yield;
   checkZones(state, out);

@@ -58,7 +58,7 @@ export const INSTANCE_MIB_MAX = 1_073_741_824;
 export const INSTANCE_PARAMS_MAX = 64;
 export const INSTANCE_TEXT_CHARS_MAX = 255;
 export const INSTANCE_PARAM_CHARS_MAX = 1024;
-/** Maximum instance parameter length from rules level 3 on; enough for a cloud-config or many public keys. */
+/** Maximum instance parameter length; enough for a cloud-config or many public keys. */
 export const INSTANCE_LONG_PARAM_CHARS_MAX = 16 * 1024;
 export const INSTANCE_GRACE_S_MAX = 86_400;
 /** Maximum tags per object. */
@@ -68,8 +68,8 @@ export const TAG_CHARS_MAX = 128;
 /** Limits for scaling groups and related objects (Senlin clusters API). */
 export const RECEIVERS_MAX = 4096;
 export const SCALING_GROUPS_MAX = 4096;
-/** Maximum profiles, and policies. Since level 5 they suffice for all groups, each of which has several in a rollout. */
-export const specsMax = (level: number): number => (level < 5 ? 4096 : 4 * SCALING_GROUPS_MAX);
+/** Maximum profiles, and policies. They suffice for all groups, each of which has several in a rollout. */
+export const SPECS_MAX = 4 * SCALING_GROUPS_MAX;
 export const ALL_GROUP_NODES_MAX = 20_000;
 export const SCALING_GROUP_NODES_MAX = 1000;
 export const GROUP_POLICIES_MAX = 64;
@@ -116,7 +116,7 @@ export const JOBS_RUNNING_MAX = 64;
 /** Maximum stored size of a pending job, and of the parameters shown to clients. */
 export const JOB_CHARS_MAX = 64 * 1024;
 export const JOB_PARAMS_CHARS_MAX = 16 * 1024;
-/** Maximum size of a leader's plan since level 5: enough to name a host for each node of the largest scaling group. */
+/** Maximum size of a leader's plan: enough to name a host for each node of the largest scaling group. */
 export const JOB_PLAN_CHARS_MAX = 400 * 1024;
 export const JOB_OPS_MAX = 64;
 export const JOB_STEPS_MAX = 64;
@@ -135,11 +135,11 @@ export const JOB_FILTER_CHARS_MAX = 16 * 1024;
  */
 export const JOB_LOG_LINES_MAX = 128;
 export const JOB_LOG_CHARS_MAX = 4096;
-/** Maximum timed steps and waits per job; the shortest are dropped first. Since level 3. */
+/** Maximum timed steps and waits per job; the shortest are dropped first. */
 export const JOB_TIMES_MAX = 128;
-/** Maximum group nodes timed per job step: failed ones first, then the slowest. Since level 3. */
+/** Maximum group nodes timed per job step: failed ones first, then the slowest. */
 export const JOB_PARTS_MAX = 8;
-/** Maximum length of a group node's failure reason; enough for its program's last output. Since level 3. */
+/** Maximum length of a group node's failure reason; enough for its program's last output. */
 export const JOB_PART_REASON_CHARS_MAX = 512;
 export const JOB_REPORT_LINES_MAX = 32;
 /** Maximum JSON size of a host's task result, and of an operation's result. */
@@ -166,7 +166,7 @@ export const AUDIT_EVENT_ENTRIES_MAX = 256;
 export const REFUSAL_NAMES_MAX = 32;
 /** A member that has been failed this long (in log time) no longer blocks raising the rules level. */
 export const LEVEL_WAIT_MS = 3_600_000;
-/** Longest lease that a primary may request while its agent is down. Since level 2. */
+/** Longest lease that a primary may request while its agent is down. */
 export const PRIMARY_LEASE_MS_MAX = 60_000;
 
 /** How many changes of a replica set's primary the registry remembers, and how long each reason may be. */

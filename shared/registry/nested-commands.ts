@@ -1,8 +1,7 @@
 import type { Command, CommandOf } from "./command-catalog.ts";
 
-/** The commands that a job or a transaction runs, in order; none for every other command. */
+/** The commands that a job runs, in order; none for every other command. */
 export function commandsIn(command: Command): readonly Command[] {
-  if (command.type === "replicaset.transact") return command.commands;
   return stepsIn(command).flatMap((step) =>
     step.do === "commands" ? (step.commands as readonly Command[]) : NONE,
   );
@@ -24,7 +23,7 @@ const NONE: readonly Command[] = [];
  * their own protocols (joins, level raises, changes of primary or of an instance's host).
  */
 const FORBIDDEN_IN_JOBS =
-  /^(?:acme|audit|authority|job|level|user|token|node|login_key|login_token|logins|master|secret|run)\.|^(?:task\.advance|cluster\.create|database\.change|member\.add|replicaset\.(?:reserve_uid|transact)|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
+  /^(?:acme|audit|authority|job|level|user|token|node|login_key|login_token|logins|master|secret|run)\.|^(?:task\.advance|cluster\.create|database\.change|member\.add|replicaset\.reserve_uid|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
 
 export function mayBeInJob(type: string): boolean {
   return type === "user.declare" || !FORBIDDEN_IN_JOBS.test(type);

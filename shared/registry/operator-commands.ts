@@ -5,7 +5,7 @@
 const VERBS: Readonly<Record<string, string>> = {
   acme: "retry",
   audit: "record",
-  config: "apply_set apply move_nodes restore clean",
+  config: "apply move_nodes restore clean",
   database: "change promote",
   elasticcluster: "create begin end conclude set grow join leave delete attach detach set_policy hold let_go",
   elasticnode: "create adopt set drain drained delete operate recreate finished found conclude",

@@ -1,7 +1,6 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { Envelope } from "./command-envelope.ts";
 import type { Login, User } from "#shared/registry/records/user.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { RegistryState } from "./state.ts";
 import { OPERATOR_COMMANDS } from "./operator-commands.ts";
 import { mayDeployerSubmit } from "#shared/registry/deployers/command-limits.ts";
@@ -48,7 +47,7 @@ export function checkWritePermission(
   { by, login }: Pick<Envelope, "by" | "login">,
   command: AnyCommand,
 ): Refusal | null {
-  if (login === undefined || state.level < SINCE.permissionChecks) return null;
+  if (login === undefined) return null;
   const user = state.users.get(by);
   if (user === undefined || !isLoginValid(login, user)) return { kind: "unauthenticated", facts: {} };
   return maySubmit(state, user, command) ? null : { kind: "forbidden", facts: { needs: "write" } };

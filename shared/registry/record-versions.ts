@@ -1,6 +1,5 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { versionKey, type RegistryState } from "./state.ts";
 import type { Topic } from "./tables.ts";
 
@@ -23,7 +22,6 @@ export function updateRecordVersions(state: RegistryState, touched: readonly Tou
 
 /** Member and cluster records need `changedAt` because some changes clear their other timestamps. */
 export function updateChangedAt(state: RegistryState, touched: readonly Touched[], changedAt: EpochMs): void {
-  if (state.level < SINCE.changeTimes) return;
   for (const { topic, id } of touched) {
     const member = topic === "members" ? state.members.get(id) : undefined;
     if (member !== undefined) state.members.set(id, { ...member, changedAt });

@@ -1,57 +1,56 @@
+import { Value } from "typebox/value";
+
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
+import { frozenRules } from "#shared/registry/frozen/frozen-rules.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
 import { ruleOf, type Command } from "./command-catalog.ts";
-import { laterFieldsOf, laterValuesOf } from "./decode-command.ts";
-import type { Expectation } from "./command-envelope.ts";
 import { commandsIn } from "./nested-commands.ts";
-import { SUPPORTED_LEVEL } from "./rules-level.ts";
-import { membersToUpgrade } from "#shared/registry/queries/rules-level-blockers.ts";
-import { laterPropertiesOf } from "#shared/registry/records/instance-template.ts";
+import { PREVIOUS_LEVEL, SUPPORTED_LEVEL } from "./rules-level.ts";
 import type { RegistryState } from "./state.ts";
-import { levelOfTopic } from "./tables.ts";
+
+/** What a cluster needs to get from an older level to the previous release's. */
+const RAISING_COMMANDS = /^(?:level\.raise|member\.)/;
 
 /**
- * Returns `upgrade_required` if a command, one of its fields or its precondition needs a higher rules level; else null.
+ * Returns `upgrade_required` if the cluster's rules level lacks a command, or one of its fields or values; else null.
  * In the log, such a command would halt older agents or be misread by them.
  */
 export function checkRulesLevel(
   state: Readonly<RegistryState>,
   command: Command,
-  expect: Expectation | undefined,
   now: EpochMs,
 ): Refusal | null {
-  // Fast path for a cluster at the newest rules level, since every registry write is checked.
+  // Every registry write is checked.
   if (state.level >= SUPPORTED_LEVEL) return null;
-  const inner = commandsIn(command).map((one) => checkRulesLevel(state, one, undefined, now));
-  const unsupported = inner.find((refusal) => refusal !== null);
-  if (unsupported !== undefined) return unsupported;
-  const gated = [
-    ...laterFieldsOf(command),
-    ...laterValuesOf(command),
-    ...(command.type === "profile.create" ? laterPropertiesOf(command.spec) : []),
-  ];
-  const needed = [
-    { needs: command.type, since: ruleOf(command.type)?.since ?? 1 },
-    ...gated.map(([part, since]) => ({ needs: `${command.type} with ${part}`, since })),
-    ...(expect === undefined
-      ? []
-      : [{ needs: `a version of ${expect.topic}`, since: levelOfTopic(expect.topic) }]),
-  ].find(({ since }) => since > state.level);
-  if (needed === undefined) return null;
-  const members = membersToUpgrade(state, needed.since, now);
-  return { kind: "upgrade_required", facts: { needs: needed.needs, members } };
+  if (state.level < PREVIOUS_LEVEL && !RAISING_COMMANDS.test(command.type))
+    return upgradeRequired(state, PREVIOUS_LEVEL, command.type, now);
+  const unsupported = [command, ...commandsIn(command)].find((one) => !fitsFrozenRules(one));
+  return unsupported === undefined ? null : upgradeRequired(state, SUPPORTED_LEVEL, unsupported.type, now);
 }
 
-/** Throws `upgrade_required` unless the cluster has reached a rules level. `needs` names the feature. */
-export function requireRulesLevel(state: Readonly<RegistryState>, level: number, needs: string): void {
-  if (state.level >= level) return;
-  const members = membersToUpgrade(state, level, state.at);
-  throw new AppError("upgrade_required", { needs, members });
+/** Throws `upgrade_required` below this version's level, for a feature that no command's schema shows. */
+export function requireSupportedLevel(state: Readonly<RegistryState>, feature: string): void {
+  if (state.level < SUPPORTED_LEVEL)
+    throw AppError.of(upgradeRequired(state, SUPPORTED_LEVEL, feature, state.at));
 }
 
-/** Throws `upgrade_required` up front, before starting work that ends with an unsupported command. */
-export function requireRulesLevelFor(state: Readonly<RegistryState>, command: Command): void {
-  const unsupported = checkRulesLevel(state, command, undefined, state.at);
-  if (unsupported !== null) throw AppError.of(unsupported);
+/** Whether the frozen rules read all of a command that today's rules read. One that both reject is simply invalid. */
+function fitsFrozenRules(command: Command): boolean {
+  const [current, frozen] = [ruleOf(command.type)?.body, frozenRules().ruleOf(command.type)?.body];
+  if (frozen === undefined) return false;
+  if (current === undefined || !Value.Check(current, command)) return true;
+  const read = Value.Clean(current, Value.Clone(command));
+  return Value.Check(frozen, command) && Value.Equal(read, Value.Clean(frozen, Value.Clone(read)));
+}
+
+function upgradeRequired(
+  state: Readonly<RegistryState>,
+  level: number,
+  needs: string,
+  now: EpochMs,
+): Refusal {
+  const members = membersBlockingLevel(state, level, now).map(({ name }) => name);
+  return { kind: "upgrade_required", facts: { needs, members } };
 }

@@ -13,25 +13,24 @@ import { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import { Timestamp, Count, Id } from "#shared/registry/records/shared-field-schemas.ts";
 import { Weights } from "#shared/registry/records/zone.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
 import {
-  collectionsAt,
+  COLLECTIONS,
   hasNumericKeys,
   recordsOf,
+  TOPICS,
   type AnyKey,
   type AnyRecord,
   type Collection,
   type TableName,
   type Topic,
 } from "./tables.ts";
-import { formatOf, upgradeSnapshot } from "#shared/registry/legacy/snapshot-upgrades.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { frozenRules } from "#shared/registry/frozen/frozen-rules.ts";
 
 // A snapshot is one JSON object with each scalar and record on its own line. It can thus be written and read
 // incrementally at any size, and any version can read its format number.
 
-/** Snapshot formats: `FORMAT_1` for rules level 1, readable by 0.1.0; later `FORMAT`, which stores the level. */
-const FORMAT_1 = 3;
 const FORMAT = 4;
 
 /** A command result stored in a snapshot; an error's details (`facts`) are not validated. */
@@ -50,8 +49,8 @@ const Result = Type.Unsafe<CommandResult>(
 
 /** Snapshot schema, excluding the collections of tables.ts and their counters. */
 const Snapshot = Type.Object({
-  format: Type.Union([Type.Literal(FORMAT_1), Type.Literal(FORMAT)]),
-  level: Type.Optional(Type.Integer({ minimum: 1 })),
+  format: Type.Literal(FORMAT),
+  level: Type.Literal(SUPPORTED_LEVEL),
   index: Count,
   term: Count,
   at: Timestamp,
@@ -99,14 +98,13 @@ export function encodeInSteps(
   write: (chunk: string) => void,
 ): Steps<undefined> {
   const { level, index, term, at, elapsedMs, cluster, weights, fingerprint, keys } = state;
-  const collections = collectionsAt(level);
-  const counters = collections.flatMap(({ counter }) =>
+  if (level < SUPPORTED_LEVEL) return frozenRules().encodeInSteps(state, write);
+  const counters = COLLECTIONS.flatMap(({ counter }) =>
     counter === null ? [] : [[counter, state[counter]]],
   );
-  const topics: readonly Topic[] = ["cluster", "weights", ...collections.map(({ name }) => name)];
   const head = {
-    format: level === 1 ? FORMAT_1 : FORMAT,
-    ...(level === 1 ? {} : { level }),
+    format: FORMAT,
+    level,
     index,
     term,
     at,
@@ -114,11 +112,11 @@ export function encodeInSteps(
     cluster,
     weights,
     ...(Object.fromEntries(counters) as object),
-    topicVersions: Object.fromEntries(topics.map((topic) => [topic, state.topicVersions[topic]])),
+    topicVersions: Object.fromEntries(TOPICS.map((topic) => [topic, state.topicVersions[topic]])),
     chain: fingerprint.chain,
   };
   // Records are immutable, so a shallow copy is a consistent capture.
-  const records = collections.map((collection) => ({
+  const records = COLLECTIONS.map((collection) => ({
     collection,
     records: [...recordsOf(state, collection.name).values()],
   }));
@@ -132,7 +130,6 @@ export function encodeInSteps(
     results: [...results],
   }));
   const captured = {
-    level,
     head,
     records,
     versions,
@@ -145,7 +142,6 @@ export function encodeInSteps(
 }
 
 interface CapturedState {
-  readonly level: number;
   readonly head: object;
   readonly records: readonly { readonly collection: Collection; readonly records: readonly AnyRecord[] }[];
   readonly versions: { readonly keys: readonly string[]; readonly values: readonly number[] };
@@ -184,7 +180,7 @@ function* writeCaptured(captured: CapturedState, write: (chunk: string) => void)
       ? (a: AnyRecord, b: AnyRecord) => Number(keyOf(a)) - Number(keyOf(b))
       : (a: AnyRecord, b: AnyRecord) => byText(String(keyOf(a)), String(keyOf(b)));
     const inOrder = yield* sortedInSteps(records, order);
-    if (name === "configVersions" && captured.level >= SINCE.versionDifferences) {
+    if (name === "configVersions") {
       const all = inOrder as readonly ConfigVersion[];
       yield* writeList(
         name,
@@ -243,13 +239,14 @@ export function decodeState(text: string): RegistryState {
 }
 
 export function* decodeInSteps(text: string): Steps<RegistryState> {
-  const value = upgradeSnapshot(yield* parseJson(text));
-  requireSupportedFormat(value);
+  const value = yield* parseJson(text);
+  if (levelOf(value) < SUPPORTED_LEVEL)
+    return { ...emptyState(), ...(yield* frozenRules().decodeInSteps(text)) };
   const snapshot = value as Record<string, unknown>;
   const { versions, ...head } = snapshot;
   if (!HEAD.Check(head)) throw corruptionError(HEAD, head, "");
   const state = stateOf(head);
-  for (const collection of collectionsAt(state.level)) yield* readCollection(state, collection, snapshot);
+  for (const collection of COLLECTIONS) yield* readCollection(state, collection, snapshot);
   yield* readVersions(state, versions);
   let hashed = 0;
   for (const touched of everyRecord(state)) {
@@ -259,8 +256,7 @@ export function* decodeInSteps(text: string): Steps<RegistryState> {
   }
   const [violation] = yield* invariantViolationsInSteps(state);
   if (violation !== undefined) throw damaged(violation);
-  if (head["hash"] !== "" && head["hash"] !== stateHash(state))
-    throw damaged("its content does not match its hash");
+  if (head["hash"] !== stateHash(state)) throw damaged("its content does not match its hash");
   return state;
 }
 
@@ -269,25 +265,27 @@ export class SnapshotTooNewError extends Error {
   override readonly name = "SnapshotTooNewError";
 }
 
-function requireSupportedFormat(value: unknown): void {
-  const format = formatOf(value);
+/** Returns a snapshot's rules level, and throws if this version lacks it. Earlier formats have only level 1. */
+function levelOf(snapshot: unknown): number {
+  const { format, level } = isRecord(snapshot) ? snapshot : {};
   if (typeof format === "number" && format > FORMAT) {
     throw new SnapshotTooNewError(
       `the snapshot has format ${format}, this version reads ${FORMAT}; upgrade this agent`,
     );
   }
-  const level = format === FORMAT ? (value as { readonly level?: unknown }).level : 1;
-  if (level === undefined) throw damaged("it has no level");
-  if (typeof level === "number" && level > SUPPORTED_LEVEL) {
+  if (format !== FORMAT) return 1;
+  if (typeof level !== "number") throw damaged("it has no level");
+  if (level > SUPPORTED_LEVEL) {
     throw new SnapshotTooNewError(
       `the cluster is at level ${level}, this version knows ${SUPPORTED_LEVEL}; upgrade this agent`,
     );
   }
+  return level;
 }
 
 /** Restores the registry state from a snapshot, except collections and record versions. */
 function stateOf(head: Omit<Snapshot, "versions">): RegistryState {
-  const { level = 1, index, term, at, elapsedMs, cluster, weights, chain } = head;
+  const { level, index, term, at, elapsedMs, cluster, weights, chain } = head;
   const state = emptyState();
   Object.assign(state, { level, index, term, at: epochMs(at), elapsedMs, cluster, weights });
   Object.assign(state.topicVersions, head.topicVersions);

@@ -3,9 +3,10 @@ import { hashedText } from "./config-version-differences.ts";
 import { fnv1a52, fnv1a64 } from "./fnv-hash.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
-import { collectionsAt, recordAt, recordsOf, type Topic } from "./tables.ts";
+import { COLLECTIONS, recordAt, recordsOf, type Topic } from "./tables.ts";
+import { frozenRules } from "#shared/registry/frozen/frozen-rules.ts";
+import { SUPPORTED_LEVEL } from "./rules-level.ts";
 
 // Detects divergence between agents that applied the same entries, using an incrementally updated hash per record, the
 // sum of these hashes, and a hash chain over all command results. It catches accidents (bugs, bit flips, a wrongly
@@ -17,12 +18,12 @@ const MODULUS = 2 ** 52;
 /** Returns a hash of the whole state as 16 hex digits. Identical across all versions that support the rules level. */
 export function stateHash(state: Readonly<RegistryState>): string {
   const { level, fingerprint, index, term, at, elapsedMs } = state;
-  const collections = collectionsAt(level);
-  const counters = collections.flatMap(({ counter }) => (counter === null ? [] : [state[counter]]));
-  const sizes = collections.map(({ property }) => state[property].size);
+  if (level < SUPPORTED_LEVEL) return frozenRules().stateHash(state);
+  const counters = COLLECTIONS.flatMap(({ counter }) => (counter === null ? [] : [state[counter]]));
+  const sizes = COLLECTIONS.map(({ property }) => state[property].size);
   const { sum, chain, recordHashes } = fingerprint;
   const parts = [sum, chain, index, term, at, elapsedMs, ...counters, ...sizes, recordHashes.size];
-  return fnv1a64((level === 1 ? parts : [level, ...parts]).join(" "));
+  return fnv1a64([level, ...parts].join(" "));
 }
 
 /** Recomputes the hashes of changed records, in time proportional to their size. */
@@ -42,8 +43,8 @@ export function rehashRecords(state: RegistryState, touched: Iterable<Touched>):
 }
 
 export function extendResultChain(state: RegistryState, result: CommandResult | null): void {
-  const { fingerprint, index, term, level } = state;
-  const response = level === 1 || result === null || result.ok ? result : result.refusal.kind;
+  const { fingerprint, index, term } = state;
+  const response = result === null || result.ok ? result : result.refusal.kind;
   fingerprint.chain = fnv1a64(`${fingerprint.chain} ${index} ${term} ${canonicalJson(response)}`);
 }
 
@@ -59,7 +60,7 @@ export function* everyRecord(state: Readonly<RegistryState>): Generator<Touched>
   yield { topic: "cluster", op: "set", id: "" };
   yield { topic: "weights", op: "set", id: "" };
   for (const id of state.tombstones.keys()) yield { topic: "members", op: "set", id };
-  for (const { name } of collectionsAt(state.level)) {
+  for (const { name } of COLLECTIONS) {
     for (const id of recordsOf(state, name).keys()) yield { topic: name, op: "set", id: String(id) };
   }
 }
@@ -69,6 +70,7 @@ export function* everyRecord(state: Readonly<RegistryState>): Generator<Touched>
  * else null. The state may change between steps; the scan is bounded by the initial record count.
  */
 export function* scrubRecords(state: Readonly<RegistryState>): Generator<string | null, void> {
+  if (state.level < SUPPORTED_LEVEL) return yield* frozenRules().scrubRecords(state);
   const { recordHashes } = state.fingerprint;
   for (const key of recordHashes.keys().take(recordHashes.size)) {
     const slash = key.indexOf("/");
@@ -86,8 +88,8 @@ function recordHash(
 ): number | null {
   const record = recordOf(state, topic, id);
   if (record !== null) {
-    const isByRecord = topic === "configVersions" && state.level >= SINCE.versionDifferences;
-    const text = isByRecord ? hashedText(record as ConfigVersion, isScrub) : canonicalJson(record);
+    const text =
+      topic === "configVersions" ? hashedText(record as ConfigVersion, isScrub) : canonicalJson(record);
     return fnv1a52(`${key} ${state.versions.get(key) ?? 0} `, text);
   }
   const removedAt = topic === "members" ? state.tombstones.get(id) : undefined;

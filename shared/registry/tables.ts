@@ -1,6 +1,5 @@
 import type { Static, TObject } from "typebox";
 
-import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { WorkloadAddress } from "#shared/registry/records/address.ts";
 import { AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/database-config.ts";
@@ -32,7 +31,6 @@ import { RemovedImageVersion, ImageVersion } from "#shared/registry/records/imag
 import { Secret } from "#shared/registry/records/secret.ts";
 import { AcmeAccount, SiteCertificate } from "#shared/registry/records/site-certificate.ts";
 import { Run, Task } from "#shared/registry/records/task.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 interface Table {
   /** Schema of a registry table's records, in memory and in snapshots. */
@@ -45,12 +43,8 @@ interface Table {
   readonly counter?: {
     readonly name: string;
     readonly field: string;
-    /** The rules level that introduced the table's ID counter; defaults to the table's level. */
-    readonly since?: number;
   };
   readonly unique: readonly string[];
-  /** The rules level that introduced the table; below it the table is empty. */
-  readonly since: number;
 }
 
 /** The names under which snapshots, jobs and watches know the tables `scalingGroups` and `groupNodes`. */
@@ -70,103 +64,92 @@ const TABLES = {
     key: "peer",
     counter: { name: "nextUid", field: "uid" },
     unique: ["uid", "uuid", "name"],
-    since: 1,
   },
   zones: {
     record: Zone,
     key: "id",
     counter: { name: "nextZoneId", field: "id" },
     unique: ["name"],
-    since: 1,
   },
-  nodes: { record: RegisteredNode, key: "uuid", unique: [], since: 1 },
+  nodes: { record: RegisteredNode, key: "uuid", unique: [] },
   users: {
     record: User,
     key: "name",
     counter: { name: "nextUserUid", field: "uid" },
     unique: ["uid"],
-    since: 1,
   },
-  tokens: { record: JoinToken, key: "id", unique: [], since: 1 },
-  groups: { record: HostGroup, key: "uuid", unique: ["name"], since: 2 },
+  tokens: { record: JoinToken, key: "id", unique: [] },
+  groups: { record: HostGroup, key: "uuid", unique: ["name"] },
   replicaSets: {
     record: ReplicaSet,
     key: "uuid",
-    counter: { name: "nextSetUid", field: "uid", since: 3 },
+    counter: { name: "nextSetUid", field: "uid" },
     unique: [],
-    since: 2,
   },
-  routers: { record: Router, key: "uuid", unique: [], since: 2 },
-  shardings: { record: Sharding, key: "name", unique: [], since: 2 },
+  routers: { record: Router, key: "uuid", unique: [] },
+  shardings: { record: Sharding, key: "name", unique: [] },
   configVersions: {
     record: ConfigVersion,
     key: "version",
     counter: { name: "nextConfigVersion", field: "version" },
     unique: [],
-    since: 2,
   },
-  masters: { record: Primary, key: "replicaset", unique: [], since: 2 },
+  masters: { record: Primary, key: "replicaset", unique: [] },
   serviceClusters: {
     record: ServiceCluster,
     key: "id",
     counter: { name: "nextServiceClusterId", field: "id" },
     unique: [],
-    since: 2,
   },
-  jobs: { record: Job, key: "id", counter: { name: "nextJobId", field: "id" }, unique: [], since: 2 },
-  loginKeys: { record: LoginKey, key: "id", unique: [], since: 2 },
-  instances: { record: Instance, key: "uuid", unique: ["name"], since: 2 },
-  networks: { record: Network, key: "uuid", unique: ["name"], since: 2 },
-  jobFilters: { record: JobFilter, key: "uuid", unique: [], since: 2 },
-  profiles: { record: Profile, key: "id", unique: [], since: 2 },
-  policies: { record: Policy, key: "id", unique: [], since: 2 },
+  jobs: { record: Job, key: "id", counter: { name: "nextJobId", field: "id" }, unique: [] },
+  loginKeys: { record: LoginKey, key: "id", unique: [] },
+  instances: { record: Instance, key: "uuid", unique: ["name"] },
+  networks: { record: Network, key: "uuid", unique: ["name"] },
+  jobFilters: { record: JobFilter, key: "uuid", unique: [] },
+  profiles: { record: Profile, key: "id", unique: [] },
+  policies: { record: Policy, key: "id", unique: [] },
   [SCALING_GROUPS_TOPIC]: {
     record: ScalingGroup,
     property: "scalingGroups",
     key: "id",
     unique: [],
-    since: 2,
   },
   [GROUP_NODES_TOPIC]: {
     record: GroupNode,
     property: "groupNodes",
     key: "id",
     unique: ["instance"],
-    since: 2,
   },
-  receivers: { record: Receiver, key: "key", unique: ["id"], since: 2 },
-  departures: { record: PendingNodeRemoval, key: "id", unique: [], since: 2 },
-  loginTokens: { record: LoginToken, key: "id", unique: [], since: 2 },
+  receivers: { record: Receiver, key: "key", unique: ["id"] },
+  departures: { record: PendingNodeRemoval, key: "id", unique: [] },
+  loginTokens: { record: LoginToken, key: "id", unique: [] },
   audit: {
     record: AuditEntry,
     key: "id",
     counter: { name: "nextAuditId", field: "id" },
     unique: [],
-    since: SINCE.audit,
   },
-  settings: { record: Setting, key: "id", unique: [], since: SINCE.settings },
+  settings: { record: Setting, key: "id", unique: [] },
   settingsRevisions: {
     record: SettingsRevision,
     key: "revision",
     counter: { name: "nextSettingsRevision", field: "revision" },
     unique: [],
-    since: SINCE.settings,
   },
-  images: { record: ImageVersion, key: "id", unique: [], since: SINCE.images },
-  secrets: { record: Secret, key: "name", unique: [], since: SINCE.secrets },
-  jobStages: { record: JobStages, key: "job", unique: [], since: SINCE.jobStages },
-  removedImages: { record: RemovedImageVersion, key: "id", unique: [], since: SINCE.removedImages },
-  addresses: { record: WorkloadAddress, key: "name", unique: ["port"], since: SINCE.addresses },
-  acmeAccounts: { record: AcmeAccount, key: "id", unique: [], since: SINCE.sites },
-  siteCertificates: { record: SiteCertificate, key: "name", unique: [], since: SINCE.sites },
-  releases: { record: GroupRelease, key: "id", unique: [], since: SINCE.releaseHistory },
-  tasks: { record: Task, key: "id", unique: ["name"], since: SINCE.tasks },
+  images: { record: ImageVersion, key: "id", unique: [] },
+  secrets: { record: Secret, key: "name", unique: [] },
+  jobStages: { record: JobStages, key: "job", unique: [] },
+  removedImages: { record: RemovedImageVersion, key: "id", unique: [] },
+  addresses: { record: WorkloadAddress, key: "name", unique: ["port"] },
+  acmeAccounts: { record: AcmeAccount, key: "id", unique: [] },
+  siteCertificates: { record: SiteCertificate, key: "name", unique: [] },
+  releases: { record: GroupRelease, key: "id", unique: [] },
+  tasks: { record: Task, key: "id", unique: ["name"] },
   runs: {
     record: Run,
     key: "id",
     counter: { name: "nextRunId", field: "id" },
     unique: [],
-    since: SINCE.tasks,
   },
 } as const satisfies Record<string, Table>;
 
@@ -211,17 +194,6 @@ export const COLLECTIONS: readonly Collection[] = Object.entries(TABLES).map(
   }),
 );
 
-const AT_LEVEL = Array.from({ length: SUPPORTED_LEVEL + 1 }, (_, level) =>
-  COLLECTIONS.filter(({ table }) => table.since <= level).map((collection) =>
-    (collection.table.counter?.since ?? 0) <= level ? collection : { ...collection, counter: null },
-  ),
-);
-
-/** Returns the collections that exist at a rules level, in `TABLES` order. */
-export function collectionsAt(level: number): readonly Collection[] {
-  return AT_LEVEL[level] ?? COLLECTIONS;
-}
-
 export function hasNumericKeys(name: TableName): boolean {
   const { key, counter }: Table = TABLES[name];
   return counter?.field === key;
@@ -246,7 +218,3 @@ function propertyOf(name: TableName): keyof Collections {
 /** The unit of watches and preconditions: a collection, or the single record `cluster` or `weights`. */
 export type Topic = "cluster" | "weights" | TableName;
 export const TOPICS: readonly Topic[] = ["cluster", "weights", ...COLLECTIONS.map(({ name }) => name)];
-
-export function levelOfTopic(topic: Topic): number {
-  return topic === "cluster" || topic === "weights" ? 1 : TABLES[topic].since;
-}

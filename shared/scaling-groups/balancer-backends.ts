@@ -18,7 +18,6 @@ import { policyType, propertiesOf } from "./profile-policy-validation.ts";
 import { isLeaving } from "#shared/registry/queries/reconciled-groups.ts";
 import { balancerOf } from "./health-check.ts";
 import { healthMapOf, runsInside } from "#shared/model/health.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const INSTALL_HAPROXY = `install haproxy on a host that allows images (${IMAGES_OPT_IN_FILE}) or sets balancer_listen to an address`;
 
@@ -117,8 +116,7 @@ export function resolveVipAddress(
     return `Port ${HTTP_PORT} is needed to obtain the certificate of ${validated}; choose another.`;
   // A changed load balancer stays on the hosts that it has.
   const former = balancerBindingOf(registry.scalingGroups.get(cluster.id));
-  const isDefault =
-    former === undefined ? registry.level >= SINCE.defaultBalancerHosts : former.usesDefaultHosts;
+  const isDefault = former === undefined || former.usesDefaultHosts;
   const hosts: Hosts = isDefault === true ? { usesDefaultHosts: true } : {};
   const [first] = listenersOf(view, balancing, hosts);
   if (first !== undefined) return { address: balancing.address ?? first.address, ...hosts };

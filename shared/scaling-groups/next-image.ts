@@ -1,5 +1,4 @@
 import { isPreparable } from "#shared/instances/image-preparation.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -16,7 +15,7 @@ export function nextImageOf(state: State, instance: Instance): string | null {
 
 /** Returns the image that another host must unpack before a rollout replaces a node's instance there. */
 export function incomingImageOf(state: State, node: GroupNode): string | null {
-  return state.level < SINCE.preparedMoves ? null : rolledOutImageOf(state, node);
+  return rolledOutImageOf(state, node);
 }
 
 function rolledOutImageOf(state: State, node: GroupNode | undefined): string | null {

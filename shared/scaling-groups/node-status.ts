@@ -6,7 +6,6 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { isAwaitedBy, isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
-import { balancingOf } from "./effective-policies.ts";
 import { healthCheckOf, type HealthCheck } from "./health-check.ts";
 import {
   hasFinished,
@@ -22,7 +21,6 @@ import { updateTimingOf } from "./update-timing.ts";
 import { needsFence } from "#shared/registry/queries/fencing.ts";
 import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { groupStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // The readiness rule of all scaling groups: a node is active while its instance runs and passes its health check.
 
@@ -126,8 +124,7 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
     const view = views.get(node.instance);
     let own = checks.get(node.cluster);
     if (own === undefined) checks.set(node.cluster, (own = new Map()));
-    if (!own.has(node.profile))
-      own.set(node.profile, registry.level < SINCE.reconciledGroups ? null : healthCheckOf(registry, node));
+    if (!own.has(node.profile)) own.set(node.profile, healthCheckOf(registry, node));
     const check = view !== undefined && canBeChecked(view) ? (own.get(node.profile) ?? null) : null;
     const peer = view?.host?.peer;
     const reboots = peer !== undefined && isRebooting(clusterView, peer);
@@ -171,7 +168,7 @@ function isNewlyDrained(
   { nowMs, hasRequests }: EvaluationOptions,
 ) {
   const cluster = registry.scalingGroups.get(node.cluster ?? "");
-  if (registry.level < SINCE.reconciledGroups || seen.leavingSinceMs === null) return false;
+  if (seen.leavingSinceMs === null) return false;
   if (cluster === undefined || !isLeaving(cluster, node)) return false;
   const isOverdue = nowMs - seen.leavingSinceMs >= updateTimingOf(registry, cluster).drainS * 1000;
   return isOverdue || hasRequests?.(cluster, node) !== true;
@@ -215,7 +212,6 @@ function overdueReason(
   { view, check, seen }: NodeCondition,
   { nowMs, probationMs }: { readonly nowMs: number; readonly probationMs: number },
 ): string | undefined {
-  if (registry.level < SINCE.reconciledGroups) return undefined;
   const { startS } = updateTimingOf(registry, cluster, healthOf(view, check));
   const ranMs = nowMs - (seen.firstRunMs ?? nowMs);
   const crash = seen.hasCrashed ? lastExitOf(view) : null;
@@ -244,28 +240,16 @@ export function isFailureUnseen(registry: Registry, node: GroupNode): boolean {
 
 function isInProbedAction(registry: Registry, node: GroupNode): boolean {
   const { action, actionName = "" } = registry.scalingGroups.get(node.cluster ?? "") ?? {};
-  return registry.level >= SINCE.rollouts && action === node.action && PROBED_ACTIONS.includes(actionName);
+  return action === node.action && PROBED_ACTIONS.includes(actionName);
 }
 
 /** Returns like `workFailureOf`, for a running instance whose host may be too old to report its health. */
 function probedFailureOf(
-  registry: Registry,
-  { node, view }: NodeCondition,
-  { forMs, probe }: EvaluationOptions & { readonly forMs: number },
+  _registry: Registry,
+  _condition: NodeCondition,
+  _options: EvaluationOptions & { readonly forMs: number },
 ): string | null | undefined {
-  if (probe === undefined || registry.level >= SINCE.reconciledGroups || !isInProbedAction(registry, node))
-    return null;
-  const [balancing, host, port] = [
-    balancingOf(registry, node.cluster),
-    view?.instance.host,
-    view?.report?.port,
-  ];
-  if (balancing === null || !host || port === undefined) return null;
-  const failure = probe(node, { host, port });
-  if (failure === null) return null;
-  return forMs < balancing.startS * 1000
-    ? undefined
-    : `The health check did not pass within ${balancing.startS} s: ${failure}`;
+  return null;
 }
 
 function idleStatusOf({ node, view, check, seen, hold }: NodeCondition, nowMs: number) {

@@ -16,7 +16,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { textOf, type Values } from "./spec-property-resolver.ts";
 import { profileType, propertiesOf } from "./profile-policy-validation.ts";
 import type { ProfileType } from "#shared/scaling-groups/spec-types/profile-types.ts";
-import { laterPropertiesOf, type NodeTemplate } from "#shared/registry/records/instance-template.ts";
+import type { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import {
   profileOptionsOf,
   validateProfileOptions,
@@ -25,7 +25,6 @@ import {
   type ProfileOptions,
 } from "./instance-profile.ts";
 import { vcpusFor, whyInvalidVcpus } from "#shared/model/vcpus.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
@@ -68,11 +67,6 @@ export function resolveTemplate(
   if (known === undefined || parse === undefined) return `The profile type ${type} is not known.`;
   const settings = parse(propertiesOf(known, spec));
   if (typeof settings === "string") return settings;
-  const [long] = Object.keys(longParamsOf(settings.params));
-  if (long !== undefined && view.registry.level < SINCE.longParams)
-    return `Parameter '${long}' is limited to ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
-  const [later] = laterPropertiesOf(spec).find(([, level]) => level > view.registry.level) ?? [];
-  if (later !== undefined) return `A profile cannot have ${later} until all hosts have been upgraded.`;
   const { options = {}, ...basic } = settings;
   const image = resolveImage(view, basic.system);
   if (image === null) return `No host offers the image '${basic.system}'.`;

@@ -2,11 +2,9 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import { enforceReview, reviewOf } from "#agent/api/http/dry-run.ts";
 import { certificatesIn } from "#agent/lib/pem-certificates.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { authoritySwitchLosses } from "#shared/planner/authority-losses.ts";
 import { caBundleOf } from "#shared/registry/queries/trusted-authorities.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { READ_SETTINGS, WRITE, defineRoutes } from "./route-access.ts";
 
@@ -67,7 +65,6 @@ export const authorityRoutes = defineRoutes("Access", (route, deps) => {
       "Stores the CA in the request, or a generated one, as the next CA. `GET /authority` then returns both certificates, while the current CA goes on issuing.",
     )
     .handle(async (request) => {
-      requireRulesLevel(queries.registry, SINCE.authorityOverlap, "a renewal of the CA with an overlap");
       const { certificate, key } = await createFrom(request.body);
       await commands.submit(
         { type: "authority.prepare", certificate, key, instead_of: null },
@@ -79,7 +76,6 @@ export const authorityRoutes = defineRoutes("Access", (route, deps) => {
   route("DELETE /authority/renewal", WRITE)
     .describe("cancelAuthorityRenewal", "Discard the next CA of a pending renewal")
     .handle(async (request) => {
-      requireRulesLevel(queries.registry, SINCE.authorityOverlap, "a renewal of the CA with an overlap");
       await commands.submit({ type: "authority.cancel" }, writeContext(request));
       return currentView();
     });

@@ -12,16 +12,14 @@ import { REPLICAS_DEFAULT, type SetSpec } from "#shared/databases/plans/provisio
 import { AppError } from "#shared/errors/app-error.ts";
 import { DEFAULT_ENGINE, DEFAULT_SHARDING_ENGINE, ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { warningsOf } from "./backup-lookup.ts";
 import { uploadedDump } from "./database-list-and-backups.ts";
 import { jobStarter } from "./database-lookup.ts";
-import { requireShardingLevel, requireStorageFields, withStoredNames } from "./database-replica-sets.ts";
+import { requireStorageFields, withStoredNames } from "./database-replica-sets.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { isClaimed } from "#shared/registry/queries/database-claims.ts";
 import { splitStorage } from "#shared/model/storage-fields.ts";
@@ -45,9 +43,6 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
       const sql = await sqlImportOf(deps, body);
       const source = from === undefined || sql !== null ? null : parseSourceUrl(from, body.from_password);
       const importsRdb = sql === null && (source !== null || checksum !== undefined);
-      if (importsRdb || (body.options ?? body.tls ?? password) !== undefined)
-        requireRulesLevel(queries.registry, SINCE.databaseAccess, "these settings for a new database");
-      requireShardingLevel(queries, body);
       if (from !== undefined && body.sharding === "shard")
         throw invalid(
           "sharding",
@@ -105,7 +100,6 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
     (kind) => kind === desired || Object.hasOwn(ENGINES[kind].forks, desired),
   );
   if (engine === undefined) throw invalid("engine", `must be one of ${EngineKind.enum.join(", ")}`);
-  requireRulesLevel(registry, ENGINES[engine].sinceLevel, `the engine ${engine}`);
   if (desired !== engine) requireFork(queries, engine, desired);
   if (isClaimed(registry, name) || databaseOf(registry, name) !== undefined)
     throw invalid("name", "is already used by another replica set");
@@ -124,7 +118,7 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
     memory: size === undefined ? null : size * MIB,
     ...splitStorage(engine, saved?.options ?? {}).storage,
     ...requireStorageFields(engine, body, body.version),
-    ...portFieldsOf(registry, port),
+    ...portFieldsOf(port),
     copies: Array.from({ length: replicas }, () => crypto.randomUUID()),
     ...(options !== undefined && { options }),
     ...(tls !== "off" && { tls }),

@@ -12,7 +12,6 @@ import { isSharded } from "#shared/databases/sharding/status-view.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
-import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import { authenticationOf, standingOf } from "#shared/registry/queries/usable-backups.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import {
@@ -32,7 +31,6 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { BACKUPS_FEATURE } from "#shared/model/settings.ts";
 import { chooseFromAllHosts, listAllBackups, requireStillAuthenticated } from "./backup-lookup.ts";
 import { isSyncing } from "#shared/databases/ha/readiness.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { traitsOf, DEFAULT_ENGINE } from "#shared/model/engine-kinds.ts";
 import { databaseOf, databaseOfReplica } from "#shared/registry/queries/databases.ts";
 import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
@@ -85,7 +83,6 @@ export const databaseRoutes = defineRoutes("Databases", (route, deps) => {
       `The job's result has the \`checksum\` for \`GET /image-files/{checksum}\`, which serves the file for an hour. ${JOB_NOTE}`,
     )
     .handle(async (request, reply) => {
-      requireRulesLevel(queries.registry, SINCE.databaseAccess, "exporting RDB files");
       const { peer, uuid: node } = await nodeToExport(queries, request.params.node);
       const job = await jobs.submit(exportJobSpec(peer, { node }), writeContext(request));
       reply.code(202);
@@ -166,7 +163,6 @@ async function restoreInPlace(
   if (peer === undefined || set === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
   // Check now that the cluster's version supports restores, not after the backup is fetched.
-  requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
   const { failedAt = null, name } = registry.members.get(peer) ?? {};
   if (failedAt !== null && !queries.membership.isAlive(peer))
     throw new AppError("change_refused", {
@@ -189,7 +185,6 @@ async function restoreOnNewReplicas(
   { uuid: replicaset, name = replicaset, nodes, copies: replicaCount = nodes.length }: ReplicaSet,
   { backup, file, authenticated, at }: RestoreSource,
 ): Promise<JobSpec> {
-  requireRulesLevel(queries.registry, SINCE.lostDatabases, "restoring a database that has no replica left");
   const found = file === undefined ? await requireRestorePoint(queries, backup ?? replicaset, at) : null;
   const data =
     found === null ? await uploadedDump(queries, files, file ?? "") : backupSource(found, authenticated, at);
@@ -222,11 +217,10 @@ function backupSource(
 
 /** Describes an uploaded RDB file for a restore. Rejects with `not_found` if no host has it. */
 export async function uploadedDump(
-  { registry, agent }: Queries,
+  { agent }: Queries,
   files: ImageFiles,
   checksum: string,
 ): Promise<Omit<RestoreParams, "node">> {
-  requireRulesLevel(registry, SINCE.databaseAccess, "importing RDB files");
   if (!(await files.exists(checksum)))
     throw new AppError("not_found", { what: `the uploaded file ${checksum}` });
   return { backup: "the uploaded file", from: agent.peer, dump: { checksum } };

@@ -5,13 +5,11 @@ import { randomPassword } from "#agent/lib/random-password.ts";
 import { extraLoginsAfter, loginOf, type LoginChange } from "#shared/databases/logins.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { jobStarter, requireDatabase } from "./database-lookup.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { isUriSafe, URI_LOGIN_RULE } from "#shared/databases/sharding/vshard-login.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { traitsOf } from "#shared/model/engine-kinds.ts";
 
 const LOGIN_PATH = { pathParams: { login: "The login's user name." } };
@@ -29,7 +27,6 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
     password = randomPassword(),
   ) => {
     const { registry, logins } = queries;
-    requireRulesLevel(registry, SINCE.databaseAccess, "changes to a database's logins");
     const {
       id: replicaset,
       name,

@@ -4,7 +4,6 @@ import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
-import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import {
   databaseOf,
   databaseOfReplica,
@@ -20,10 +19,9 @@ export function requireDatabase({ registry }: Queries, text: string): Database {
   return found;
 }
 
-/** Returns the function that submits a database's job. It fails while any host's version is too old to run one. */
-export function jobStarter({ jobs, queries }: { readonly jobs: Jobs; readonly queries: Queries }) {
+/** Returns the function that submits a database's job. */
+export function jobStarter({ jobs }: { readonly jobs: Jobs }) {
   return async (request: FastifyRequest, reply: Pick<FastifyReply, "code">, spec: JobSpec) => {
-    requireRulesLevelFor(queries.registry, { type: "config.apply_set", uuid: "" });
     const job = await jobs.submit(spec, writeContext(request));
     reply.code(202);
     return { job };

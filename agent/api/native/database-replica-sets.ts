@@ -6,15 +6,12 @@ import type { DatabaseChange } from "#shared/contract/databases.ts";
 import { databaseJobSpec, orderStep } from "#shared/databases/plans/plan-dispatch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { databaseView } from "./database-view.ts";
 import { backupJobOnBestNode } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { jobStarter, requireDatabase } from "./database-lookup.ts";
-import type { Queries } from "#agent/api/ports.ts";
 import { DEFAULT_ENGINE, ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { refusedFieldOf, storageFieldsIn, type StorageFields } from "#shared/model/storage-fields.ts";
 
@@ -75,13 +72,6 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
           field: "version",
           rule: "cannot be changed; copy the data into a new database",
         });
-      if (changes.tls !== undefined)
-        requireRulesLevel(queries.registry, SINCE.databaseAccess, "TLS for databases");
-      if (changes.direct_writes !== undefined)
-        requireRulesLevel(queries.registry, SINCE.directWrites, "ending direct writes");
-      if (changes.backup_interval_h !== undefined)
-        requireRulesLevel(queries.registry, SINCE.databaseBackupInterval, "a database's own backup interval");
-      requireShardingLevel(queries, changes);
       changes.options &&= restoreMaskedSecrets(changes.options, options);
       if (Object.keys(request.body).length === 0)
         throw new AppError("bad_request", {
@@ -102,7 +92,6 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .describe("cutOverDatabase", "Stop following another Redis, and accept writes")
     .about(`Fails while that Redis gets writes, unless \`force\` is set. It is never changed. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      requireRulesLevel(queries.registry, SINCE.databaseAccess, "a cut-over");
       const { id: replicaset, name } = requireDatabase(queries, request.params.set);
       const cutover = { force: request.body?.force === true };
       return startJob(
@@ -150,15 +139,6 @@ export function requireStorageFields(
   const refusal = refusedFieldOf(engine, { ...storage, memory: memory && memory * MIB }, options);
   if (refusal !== null) throw new AppError("bad_request", refusal);
   return storage;
-}
-
-/** A leader before that rules level would ignore the fields. */
-export function requireShardingLevel(
-  { registry }: Queries,
-  { sharding, weight }: Pick<Type.Static<typeof DatabaseChange>, "sharding" | "weight">,
-): void {
-  if ((sharding ?? weight) !== undefined)
-    requireRulesLevel(registry, SINCE.shardingRoles, "sharding roles and weights");
 }
 
 type AliasedFields = Pick<

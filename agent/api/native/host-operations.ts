@@ -3,10 +3,9 @@ import type { FastifyRequest } from "fastify";
 import { partialWriteContext, writeContext } from "#agent/api/http/caller-context.ts";
 import { DryRunEnded, isDryRun, needsReview } from "#agent/api/http/dry-run.ts";
 import { ROLE_PARAMS, roleAssignment, type AssignedRole } from "#shared/cluster/voters/assigned-roles.ts";
-import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { jobSpecOf, type OperationPlan } from "#shared/jobs/operation-plan.ts";
-import { drainJob, drainOperation, QUEUED_MOVES_MAX, queuedDrainJob } from "#shared/planner/drain-host.ts";
-import { possibleMoves, workloadsOn } from "#shared/planner/host-workloads.ts";
+import { drainJob, drainOperation } from "#shared/planner/drain-host.ts";
+import { possibleMoves } from "#shared/planner/host-workloads.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
@@ -15,7 +14,6 @@ import { requireMember } from "./name-lookup.ts";
 import { defineRoutes, OPERATE_CLUSTER } from "./route-access.ts";
 import { submitJob } from "./submit-job.ts";
 import { runTimeSliced } from "#shared/lib/time-slicing.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Routes that take a host out of service and back. */
 export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, commands, jobs, clock }, app) => {
@@ -80,22 +78,9 @@ export const hostOperationRoutes = defineRoutes("Hosts", (route, { queries, comm
     host: Member,
     keepsInstances: boolean,
   ): Promise<number> {
-    const submit = (part: string, spec: JobSpec) => jobs.submit(spec, partialWriteContext(request, part));
     // If the host has won an election meanwhile, it hands over by itself.
     const drained = { ...roleAssignment(queries, host.peer, "drained", true), leads: false };
     const marks = host.outOfService === undefined ? [drained] : [];
-    if (queries.registry.level >= SINCE.childJobs)
-      return submit("drain", drainJob(host, marks, keepsInstances));
-
-    await submit("role", jobSpecOf([{ ...roleOperation(host, "drained"), commands: marks }]));
-    const workloads = workloadsOn(queries, host.peer, keepsInstances);
-    const moves: number[] = [];
-    const depends: NonNullable<JobSpec["depends"]> = [];
-    for (const { kind, id, move } of workloads.slice(0, QUEUED_MOVES_MAX)) {
-      const job = await submit(id, { ...jobSpecOf([move()]), ...(kind === "instance" && { depends }) });
-      moves.push(job);
-      if (kind === "primary") depends.push({ job, statuses: [] });
-    }
-    return submit("drain", queuedDrainJob(host, moves, workloads.length - moves.length));
+    return jobs.submit(drainJob(host, marks, keepsInstances), partialWriteContext(request, "drain"));
   }
 });

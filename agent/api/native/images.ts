@@ -18,12 +18,10 @@ import { filesOf, imageId, type ImageDefinition } from "#shared/model/images.ts"
 import { findReferences, imagesOfBackups } from "#shared/instances/image-and-secret-references.ts";
 import { allImageVersions } from "#shared/registry/queries/images.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { listStoredBackups } from "./backup-lookup.ts";
 import { ADMIN_READ, defineRoutes, orDeployer, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { architectureOf } from "#shared/instances/image-offers.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 import { reachOf } from "#agent/api/http/caller-reach.ts";
 import { closedToDeployers } from "#agent/api/http/access-control.ts";
@@ -44,13 +42,9 @@ const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
 export const imageRoutes = defineRoutes(
   "Images and secrets",
   (route, { commands, queries, imageFiles, instanceBackups }) => {
-    const requireSupport = (): void =>
-      requireRulesLevel(queries.registry, SINCE.images, "images in the registry");
-
     route("GET /images", orDeployer(READ_IMAGES))
       .describe("listImages", "List the images in the registry and in the hosts' settings")
       .handle(async (request) => {
-        requireSupport();
         const { deployer } = reachOf(request, queries.registry);
         const hosts = describeHosts(queries);
         if (deployer !== null) return { ...hosts, host_images: [], images: ownImages(queries, deployer) };
@@ -61,7 +55,6 @@ export const imageRoutes = defineRoutes(
       .describe("addImage", "Add a version of an image, unless the newest is the same")
       .about("Upload each file first, and name it by its `checksum`; or give its `url` and `checksum`.")
       .handle(async (request) => {
-        requireSupport();
         const { name, ...spec } = request.body;
         const command = imageAddition(queries, ["image"], name, spec);
         await requireFiles(imageFiles, [command.definition]);
@@ -76,7 +69,6 @@ export const imageRoutes = defineRoutes(
       .describe("removeImage", "Remove all versions of an image, or one")
       .with({ pathParams: { image: "`NAME` or `NAME+VERSION`." } })
       .handle(async (request) => {
-        requireSupport();
         const { image } = request.params;
         const { backups = [] } = request.query.unused
           ? await listStoredBackups(queries, instanceBackups)
@@ -101,7 +93,6 @@ export const imageRoutes = defineRoutes(
         "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
       )
       .handle(async ({ params, body }) => {
-        requireSupport();
         return { complete: await imageFiles.write(params.checksum, body) };
       });
 

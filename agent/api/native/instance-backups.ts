@@ -7,8 +7,6 @@ import type { InstancePlan } from "#shared/instances/job-steps.ts";
 import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { standingOf } from "#shared/registry/queries/usable-backups.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import {
   chooseFromAllHosts,
@@ -29,7 +27,6 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
     op: { readonly name: string; readonly params: Readonly<Record<string, string>> },
     { steps, locks }: Pick<InstancePlan, "steps" | "locks">,
   ) => {
-    requireRulesLevel(queries.registry, SINCE.vmBackups, "backups of VMs");
     const job = await jobs.submit({ ops: [{ ...op, steps }], locks }, writeContext(request));
     reply.code(202);
     return { job };

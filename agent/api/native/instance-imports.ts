@@ -13,8 +13,6 @@ import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { submitJob } from "./submit-job.ts";
 import { restoreExport } from "#shared/instances/restore-plans.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 export const instanceImportRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
   const requireExport = async (name: string) => {
@@ -28,7 +26,6 @@ export const instanceImportRoutes = defineRoutes("Instances", (route, { queries,
     .describe("restoreExport", "Replace an instance's disks and directory with those of an export")
     .about(`The instance keeps its settings, and may belong to a scaling group. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
-      requireRulesLevel(queries.registry, SINCE.volumeBackups, "restoring an export in place");
       const source = await requireExport(exportNameOf(request.body.export, ""));
       const instance = requireInstance(queries, request.params.instance);
       return submitJob(jobs, request, reply, {

@@ -28,7 +28,6 @@ import { jobOfStages, requireJobFits } from "#shared/jobs/job-size.ts";
 import { maskedEnvironment } from "#shared/model/instance-environment.ts";
 import { instanceNamed, resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
@@ -51,7 +50,6 @@ import { whySiteIsTaken } from "#shared/registry/queries/sites.ts";
 import { requireCertificate } from "./https-certificates.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { reachOf } from "#agent/api/http/caller-reach.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
@@ -86,8 +84,6 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       requireInstanceName(name);
       for (const field of ["host", "replica_host"] as const)
         spec[field] &&= requireInstanceHost(queries, spec[field]).name;
-      if (Object.keys(spec.env ?? {}).length > 0)
-        requireRulesLevel(queries.registry, SINCE.secrets, "variables");
       requireReferences(queries, [], spec);
       requireAddressTargets(queries, [], spec);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
@@ -174,7 +170,6 @@ export function requireInstanceBackup(
   text: string,
 ): Promise<Chosen<InstanceBackup>> {
   const { registry } = queries;
-  requireRulesLevel(registry, SINCE.vmBackups, "backups of VMs");
   const [named, resolved] = [instanceNamed(registry, text), resolveInstance(registry, text)];
   const isOfCluster = (one: Found<InstanceBackup>) => incarnationTagOf(registry, one) !== null;
   return chooseFromAllHosts(queries, instanceBackups, text, [

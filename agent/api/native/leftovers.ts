@@ -10,8 +10,6 @@ import { DELETE_LEFTOVER_TASK, type Leftover, type LeftoverKey } from "#shared/m
 import { ownerOfBackup } from "#shared/registry/queries/backup-ids.ts";
 import { backupsOfDeleted, type DataBackup } from "#shared/registry/queries/deleted-subjects.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { askAllHosts, listStoredBackups, type HostsView } from "./backup-lookup.ts";
 import { JOB_NOTE } from "./jobs.ts";
@@ -46,7 +44,6 @@ export const leftoverRoutes = defineRoutes("Cluster", (route, deps) => {
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { queries, jobs } = deps;
-      requireRulesLevel(queries.registry, SINCE.leftovers, "deleting leftovers");
       const { found, unreached } = await surveyLeftovers(deps);
       const chosen = [...new Set(request.body.ids)].map((id) => {
         const one = found.find(({ leftover }) => leftover.id === id);

@@ -17,7 +17,6 @@ import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { APPLY_OPERATION, applyJobSpec, isApplying, planManifest } from "#shared/manifest/manifest.ts";
 import { isSame } from "#shared/manifest/section.ts";
 import { configurationLosses } from "#shared/planner/configuration-losses.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { requireCertificate } from "./https-certificates.ts";
 import { missingFiles, requireFiles } from "./images.ts";
@@ -26,7 +25,6 @@ import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { isPulledFrom } from "#shared/model/images.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { allDatabases } from "#shared/registry/queries/databases.ts";
 import { deployerOfCaller, reachOf } from "#agent/api/http/caller-reach.ts";
 import { ownImageFilter } from "#shared/registry/deployers/own-images.ts";
@@ -46,10 +44,9 @@ interface Input {
   readonly isIndependent?: boolean;
 }
 
-/** Waits for an up-to-date registry, and throws `upgrade_required` unless its rules level has manifests. */
-export async function requireManifestSupport({ registry, queries }: Deps): Promise<void> {
+/** Waits for an up-to-date registry. */
+export async function awaitCurrentRegistry({ registry }: Deps): Promise<void> {
   await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
-  requireRulesLevel(queries.registry, SINCE.jobStages, "manifests");
 }
 
 export async function diffManifest(deps: Deps, request: FastifyRequest, input: Input): Promise<ManifestDiff> {
@@ -81,7 +78,7 @@ export async function applyManifest(
 
 async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Draft> {
   const { registry, queries, clock, settings } = deps;
-  await requireManifestSupport(deps);
+  await awaitCurrentRegistry(deps);
   const checked = checkDocument(Manifest, input.manifest);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
   const replicas = checked.value.databases ? allDatabases(registry.state).flatMap((one) => one.replicas) : [];

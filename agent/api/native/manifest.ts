@@ -2,7 +2,7 @@ import { MANIFEST_SCHEMA } from "#shared/contract/manifest.ts";
 import { exportManifest } from "#shared/manifest/manifest.ts";
 
 import { JOB_NOTE } from "./jobs.ts";
-import { applyManifest, diffManifest, requireManifestSupport } from "./manifest-applier.ts";
+import { applyManifest, diffManifest, awaitCurrentRegistry } from "./manifest-applier.ts";
 import { ADMIN_READ, defineRoutes, orDeployer, READ, WRITE } from "./route-access.ts";
 
 /** Routes that describe the whole cluster in one document, and change it to match one. */
@@ -10,15 +10,10 @@ export const manifestRoutes = defineRoutes("Manifest", (route, deps, app) => {
   route("GET /manifest", ADMIN_READ)
     .describe("exportManifest", "Describe the cluster as a manifest")
     .handle(async (request) => {
-      await requireManifestSupport(deps);
-      const { with_secrets: showsSecrets = false, with_origin: namesOrigin = false } = request.query;
+      await awaitCurrentRegistry(deps);
+      const { with_secrets: showsSecrets = false } = request.query;
       if (showsSecrets) app.accessAudit.secretRead(request);
-      return exportManifest(deps.queries, {
-        showsSecrets,
-        namesOrigin,
-        namesSharding: request.query.with_sharding ?? false,
-        openLogins: deps.queries.logins.open,
-      });
+      return exportManifest(deps.queries, { showsSecrets, openLogins: deps.queries.logins.open });
     });
 
   route("GET /manifest/schema", orDeployer(READ))

@@ -12,9 +12,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { MemberRole } from "#shared/cluster/voters/roles.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { READ_MEMBERS, WRITE, WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
 import { requireGroup } from "./host-groups.ts";
@@ -70,7 +68,6 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
 
 /** Returns the address in canonical form. The host must have it, and no other member. */
 function requireUsableAddress(queries: Queries, { peer, name }: MemberRecord, text: string): string {
-  requireRulesLevel(queries.registry, SINCE.addressChanges, "changing a host's address");
   const refusal = (rule: string): AppError => new AppError("bad_request", { field: "addr", rule });
   const addr = canonicalAddress(text);
   if (addr === null) throw refusal(`${text} is not an IP address`);

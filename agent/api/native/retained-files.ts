@@ -2,8 +2,6 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { restoreRetained } from "#shared/instances/retained-file-plans.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { askAllHosts } from "./backup-lookup.ts";
 import { requireInstance } from "./instances.ts";
@@ -39,7 +37,6 @@ export const retainedFileRoutes = defineRoutes("Instances", (route, deps) => {
     .describe("restoreRetainedFiles", "Replace an instance's files with retained ones")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      requireRulesLevel(queries.registry, SINCE.retainedFiles, "restores of retained files");
       const { id, disk } = request.body;
       const { found, unreached } = await survey(deps, id);
       const instance = requireInstance(queries, request.params.instance);

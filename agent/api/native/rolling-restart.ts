@@ -1,5 +1,5 @@
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { isDown, requireSettingsSupport } from "#agent/api/settings-changes.ts";
+import { isDown } from "#agent/api/settings-changes.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { rollingRestartJob } from "#shared/jobs/rolling-restart.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -13,7 +13,6 @@ export const restartRoutes = defineRoutes("Settings", (route, { queries, jobs })
     .describe("restartAgents", "Restart agents one at a time, to apply the settings that need it")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      requireSettingsSupport(queries, "a rolling restart");
       const members =
         request.body.hosts?.map((name) => requireMember(queries, name)) ??
         membersByUid(queries.registry).filter((one) => one.status === "active" && !isDown(queries, one));

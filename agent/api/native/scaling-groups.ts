@@ -33,7 +33,6 @@ import { behaviorOf } from "#shared/registry/queries/group-behavior.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { type ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 import { requireCertificate } from "./https-certificates.ts";
 import { JOB_NOTE } from "./jobs.ts";
@@ -50,11 +49,10 @@ import {
   rollbackJob,
 } from "#shared/manifest/group-jobs.ts";
 import { describeReleases } from "#shared/manifest/release-history.ts";
-import { isLeaving, isReconcilable, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { namesOf } from "#shared/model/https.ts";
 import { describeHealth } from "#shared/model/health.ts";
 import { groupStartSteps } from "#shared/instances/start-by-name.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import { shortened } from "#shared/manifest/group-shorthand.ts";
 import { rolloutProgressOf } from "#shared/scaling-groups/rollout-progress.ts";
@@ -126,10 +124,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       const { name, ...spec } = request.body;
       if (queries.registry.scalingGroups.values().some((one) => one.name === name))
         throw new AppError("elastic_refused", { reason: `scaling group ${name} already exists` });
-      const reconciles = isReconcilable(queries.registry, undefined);
-      const group = defineScalingGroup(queries, [], spec, { before: null, reconciles });
-      if (Object.keys(group.env ?? {}).length > 0)
-        requireRulesLevel(queries.registry, SINCE.secrets, "variables");
+      const group = defineScalingGroup(queries, [], spec, { before: null, reconciles: true });
       requireReferences(queries, [], group);
       requireAddressTargets(queries, [], group);
       if (group.https !== undefined) requireCertificate(deps, [], group.https);
@@ -191,7 +186,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .about(`Instances with disks keep them. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
       const group = requireGroup(queries, request);
-      return submit(request, reply, group, (action) => restartJob(queries, action, group), { restart: true });
+      return submit(request, reply, group, (action) => restartJob(action, group), { restart: true });
     });
 
   route("POST /elastic-clusters/:id/resize", OPERATE)

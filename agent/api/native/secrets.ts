@@ -7,8 +7,6 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
 import { findReferences } from "#shared/instances/image-and-secret-references.ts";
 import { secretContext } from "#shared/registry/records/secret.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 import { requireFitsSites } from "./https-certificates.ts";
@@ -27,7 +25,6 @@ const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
 /** Routes for secrets. No route returns a value: only an instance gets one. */
 export const secretRoutes = defineRoutes("Images and secrets", (route, deps) => {
   const { commands, queries, secrets } = deps;
-  const requireSupport = (): void => requireRulesLevel(queries.registry, SINCE.secrets, "secrets");
   const list = (): Secret[] => {
     const references = findReferences(queries).secrets;
     return [...queries.registry.secrets.values()]
@@ -43,7 +40,6 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, deps) => 
   route("GET /secrets", READ_SECRETS)
     .describe("listSecrets", "List secrets, without their values")
     .handle(async () => {
-      requireSupport();
       return { secrets: list() };
     });
 
@@ -53,7 +49,6 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, deps) => 
       "A running instance keeps the former value until it restarts. Load balancers take a new certificate at once.",
     )
     .handle(async (request) => {
-      requireSupport();
       const { name } = request.params;
       const { secret, encoding = "utf8" } = request.body;
       const value = Buffer.from(secret, encoding);
@@ -72,7 +67,6 @@ export const secretRoutes = defineRoutes("Images and secrets", (route, deps) => 
   route("DELETE /secrets/:name", WRITE)
     .describe("removeSecret", "Remove a secret that nothing uses", SECRET_PATH)
     .handle(async (request, reply) => {
-      requireSupport();
       await commands.submit(
         { type: "secret.remove", name: request.params.name },
         writeContext(request, SECRETS),

@@ -2,7 +2,7 @@ import type { FastifyContextConfig } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { changeSettings, describeHosts, requireSettingsSupport } from "#agent/api/settings-changes.ts";
+import { changeSettings, describeHosts } from "#agent/api/settings-changes.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { allGroups } from "#shared/registry/queries/host-groups.ts";
@@ -60,7 +60,6 @@ export const settingsRoutes = defineRoutes("Settings", (route, deps) => {
     .handle(async ({ query: { host, all = false } }) => {
       if (queries.registry.cluster === null || (host === undefined && !all))
         return describeHosts(deps, [queries.agent]);
-      requireSettingsSupport(queries);
       return describeHosts(
         deps,
         host === undefined ? membersByUid(queries.registry) : [requireMember(queries, host)],

@@ -5,12 +5,10 @@ import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import type { RunView, TaskView } from "#shared/contract/tasks.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { allTasks, runsOf, taskNamed } from "#shared/registry/queries/tasks.ts";
 import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { Run, Task } from "#shared/registry/records/task.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { nextOccurrence } from "#shared/tasks/due-occurrences.ts";
 import { reportOfRun, whyNoCommand } from "#shared/tasks/run-steps.ts";
 
@@ -78,7 +76,6 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
       "The instance has no disks or volumes. It ends unless a command is attached within a minute of its start.",
     )
     .handle(async (request, reply) => {
-      requireRulesLevel(queries.registry, SINCE.tasks, "commands in a scaling group");
       const group = requireGroup(queries, request);
       const reason = whyNoCommand(queries, group);
       if (reason !== null)

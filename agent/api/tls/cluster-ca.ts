@@ -108,7 +108,7 @@ export class ClusterCa implements Authorities, AsyncDisposable {
     const issuerId = issuer === null ? "" : `${issuer.certificate} ${issuer.forAll}`;
     if (issuerId !== this.#appliedIssuer) await renewer.useIssuer(issuer);
     this.#appliedIssuer = issuerId;
-    if (registry.state.level < 3 || !secrets.canEncrypt()) return;
+    if (!secrets.canEncrypt()) return;
     const former = registry.state.cluster?.formerAuthority;
     const retireInMs = former && former.replacedAt + FORMER_AUTHORITY_MS - clock.now();
     const build = this.#dueCommand(issuer, (retireInMs ?? Infinity) <= 0);

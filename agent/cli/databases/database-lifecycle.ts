@@ -23,15 +23,7 @@ import { isWarningLine } from "#shared/lib/log-warnings.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 
-import {
-  DATABASE_HELP,
-  fetchDatabaseAccess,
-  isDumpFile,
-  requireCurrentCluster,
-  requireShardingRoles,
-  requireStorageFields,
-  uploadDump,
-} from "./database-client.ts";
+import { DATABASE_HELP, fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
 import { chosenPassword } from "./database-logins.ts";
 import { formatDatabase } from "./format-database.ts";
 import { momentOption } from "./parse-moment.ts";
@@ -125,11 +117,6 @@ export function databaseLifecycleCommands(databases: Command): void {
       const { engine, from = "", fromPasswordFile } = options;
       const settings = buildChangeRequest(options);
       const password = await chosenPassword(options);
-      if (from.includes("://") || (options.tls ?? options.option ?? password) !== undefined)
-        await requireCurrentCluster(target);
-      if ((options.sharding ?? options.weight) !== undefined) await requireShardingRoles(target);
-      if ((options.disk ?? options.extensions ?? options.engineVersion) !== undefined)
-        await requireStorageFields(target);
       const data = isDumpFile(from)
         ? { from_file: await uploadDump(target, from) }
         : { from: options.from, from_password: fromPasswordFile && (await readSecret(fromPasswordFile)) };
@@ -274,10 +261,6 @@ export function databaseLifecycleCommands(databases: Command): void {
       if (Object.keys(body).length === 0)
         throw new CliError("no changes were specified; see `muster databases change --help`");
       const target = await targetOf(options);
-      if (options.tls !== undefined) await requireCurrentCluster(target);
-      if ((options.sharding ?? options.weight) !== undefined) await requireShardingRoles(target);
-      if ((options.disk ?? options.extensions ?? options.acceptCollation) !== undefined)
-        await requireStorageFields(target);
       const { replicaset, keeps_direct_writes } = await fetchDatabaseAccess(target, name);
       // An older agent would ignore the field.
       if (options.refuseDirectWrites === true && keeps_direct_writes === undefined)

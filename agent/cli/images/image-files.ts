@@ -21,7 +21,7 @@ import type { StoredImages } from "./stored-images.ts";
 /** The hosts sync a whole file after its last chunk. */
 const CHUNK_TIMEOUT_MS = 150_000;
 
-const NONE_STORED: StoredImages = { images: [], storesLayers: false, has: () => Promise.resolve(false) };
+const NONE_STORED: StoredImages = { images: [], has: () => Promise.resolve(false) };
 
 /** Turns the local files that images name into checksums, and uploads them on request. */
 export class LocalImageFiles implements AsyncDisposable {
@@ -80,7 +80,7 @@ export class LocalImageFiles implements AsyncDisposable {
     // An image may be larger than /tmp, which is often in memory.
     this.#scratch ??= await mkdtemp(join(process.env["TMPDIR"] ?? "/var/tmp", "muster-pull-"));
     const directory = await mkdtemp(join(this.#scratch, "image-"));
-    const { images, architecture, storesLayers, has } = (this.#stored ??= await this.#fetchStored());
+    const { images, architecture, has } = (this.#stored ??= await this.#fetchStored());
     const withDigest = (digest: string) => images.findLast(({ file }) => file?.name.includes(`@${digest}`));
     const isComplete = async (image: Image): Promise<boolean> =>
       (await Promise.all(filesOf(image).map((one) => has(one.checksum)))).every(Boolean);
@@ -91,7 +91,8 @@ export class LocalImageFiles implements AsyncDisposable {
     const pinned = await pinImage(reference, directory, architecture);
     const known = withDigest(pinned.digest);
     if (known !== undefined && (await isComplete(known))) return pulledSpecOf(known);
-    if (known === undefined ? !storesLayers : known.blobs === undefined)
+    // A version that is stored as one archive gets that file back.
+    if (known !== undefined && known.blobs === undefined)
       return { file: await this.describe({ path: await pullArchive(pinned, directory) }) };
     const { manifest, paths, ...layered } = await pullLayers(pinned, directory, has, known?.file?.checksum);
     for (const [checksum, path] of paths) this.#paths.set(checksum, path);

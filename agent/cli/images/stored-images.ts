@@ -1,23 +1,17 @@
 import { callApi, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
 import { PROBE_OFFSET, type Image } from "#shared/contract/images-and-secrets.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** What a pull needs to know about the cluster, so that it transfers only what is new. */
 export interface StoredImages {
   readonly images: readonly Image[];
   /** The CPU architecture of most hosts that run containers. */
   readonly architecture?: string;
-  /** False until all hosts have been upgraded. An image is then stored as one archive. */
-  readonly storesLayers: boolean;
   /** Whether a host that is up has this file. */
   readonly has: (checksum: string) => Promise<boolean>;
 }
 
 export async function fetchStoredImages(target: Target): Promise<StoredImages> {
-  const [list, { cluster }] = await Promise.all([
-    callApi(target, "GET /images"),
-    callApi(target, "GET /status"),
-  ]);
+  const list = await callApi(target, "GET /images");
   const has = (checksum: string): Promise<boolean> =>
     callApi(target, "GET /image-files/:checksum", {
       checksum,
@@ -26,5 +20,5 @@ export async function fetchStoredImages(target: Target): Promise<StoredImages> {
       () => true,
       (error: unknown) => (error instanceof ResponseError ? false : Promise.reject(error as Error)),
     );
-  return { ...list, storesLayers: (cluster?.level ?? 0) >= SINCE.imageLayers, has };
+  return { ...list, has };
 }

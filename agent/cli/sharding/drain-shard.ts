@@ -6,11 +6,7 @@ import { CliError, type Target } from "#agent/cli/client/api-client.ts";
 import { reviewLosses, type ForceOptions } from "#agent/cli/command/confirm-data-loss.ts";
 import { clientCommand, print, targetOf, wholeNumber } from "#agent/cli/command/connection-options.ts";
 import { runJob } from "#agent/cli/command/jobs.ts";
-import {
-  DATABASE_HELP,
-  fetchDatabaseAccess,
-  requireShardingRoles,
-} from "#agent/cli/databases/database-client.ts";
+import { DATABASE_HELP, fetchDatabaseAccess } from "#agent/cli/databases/database-client.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
 import { forcedIf, nativeRequest } from "#shared/contract/native-request.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
@@ -33,7 +29,6 @@ export function drainCommand(sharding: Command): void {
     .option("--force", "drain even if a cluster below rules level 6 would also apply a staged loss of data")
     .action(async (name: string, options: ForceOptions & { readonly stallTimeout: number }) => {
       const target = await targetOf(options);
-      await requireShardingRoles(target);
       const { replicaset } = await fetchDatabaseAccess(target, name);
       const { shard } = await observe(target, replicaset);
       const request = nativeRequest("PATCH /databases/sets/:set", { set: replicaset, body: { weight: 0 } });

@@ -12,7 +12,6 @@ import {
   clientCommand,
   defaultCommand,
 } from "#agent/cli/command/connection-options.ts";
-import { requireShardingRoles } from "#agent/cli/databases/database-client.ts";
 import { findRegistered, listNodes } from "#agent/cli/orchestrator/database-nodes.ts";
 import { listZones } from "#agent/cli/orchestrator/zones.ts";
 import { table } from "#agent/cli/output/format-table.ts";
@@ -115,7 +114,6 @@ export function shardingCommands(program: Command): void {
         rebalancer_bucket_send_timeout: options.sendTimeout,
         rebalancer_mode: options.rebalancer,
       };
-      if (Object.values(settings).some((value) => value !== undefined)) await requireShardingRoles(target);
       await writeOrchestrator(target, "POST", "sharding/cfg", { bucket_count, force, ...settings });
       const { bucket_count: staged } = await callOrchestrator(
         target,

@@ -30,7 +30,6 @@ import {
   uploadedImageFiles,
   usableImageBackups,
 } from "#shared/registry/queries/registry-backups.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { CHECK_INTERVAL_MS, healthyIdentity, type RegistrySource } from "./schedule.ts";
 import { packBackup } from "./serialization.ts";
 import {
@@ -183,7 +182,7 @@ export class StoreBackups implements ImageArchive, StoreBackupHealth, AsyncDispo
     const { registry, self } = this.#deps;
     const { isProvisional = false, refusal } = this.#setting;
     if (registry.status().leader !== self || isProvisional || refusal !== undefined) return false;
-    return registry.state.level >= SINCE.sharedBackupStore && healthyIdentity(this.#deps) !== null;
+    return healthyIdentity(this.#deps) !== null;
   }
 
   /** Image files go first, so that the newest registry backup rarely names one that the store lacks. */

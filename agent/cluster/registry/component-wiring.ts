@@ -78,7 +78,12 @@ export function buildComponents(
 
   const snapshotter = new Snapshotter(
     { ...base, onFailure: (error) => loop.fail(error) },
-    { ...options, lastSnapshotBytes: initial.snapshotBytes, firstEntry: firstEntryOf(initial) },
+    {
+      ...options,
+      lastSnapshotBytes: initial.snapshotBytes,
+      lastSnapshotLevel: initial.snapshotLevel,
+      firstEntry: firstEntryOf(initial),
+    },
   );
   const installer = new SnapshotInstaller({ ...base, snapshotter });
   const snapshots = new SnapshotServer({ ...base, snapshots: stores.snapshots });

@@ -109,7 +109,7 @@ export class Participant {
   submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> {
     const unavailable = this.#whyUnavailable();
     if (unavailable !== null) return Promise.reject(unavailable);
-    const refusal = checkRulesLevel(this.state, command, options.expect, this.#deps.clock.now());
+    const refusal = checkRulesLevel(this.state, command, this.#deps.clock.now());
     if (refusal !== null) return Promise.reject(AppError.of(refusal));
     if (MAY_BE_LARGE.test(command.type) && this.#components.snapshotter.full) {
       const limit = REGISTRY_FULL_BYTES / 1024 / 1024;

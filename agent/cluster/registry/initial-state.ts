@@ -16,6 +16,8 @@ export interface InitialState {
   readonly state: RegistryState;
   /** Size of the loaded snapshot, or 0 if there is none. */
   readonly snapshotBytes: number;
+  /** Rules level of the loaded snapshot, or 0 if that is unknown or there is none. */
+  readonly snapshotLevel: number;
 }
 
 /** Index of the oldest Raft log entry on disk, or of the next entry if the log is empty. */
@@ -96,6 +98,7 @@ export function initialStateOf(
     core: { hardState, snapshot: meta, entries, applied: state.index },
     state,
     snapshotBytes: snapshot?.body.length ?? 0,
+    snapshotLevel: snapshot === null || reusesState ? 0 : state.level,
   };
 }
 

@@ -166,7 +166,7 @@ export class DatabaseActions implements Executors {
     const primary = { node, report: await engine.report() };
     const [best] = await awaitSuccessor(this.#deps, { replicaset, primary, waitMs, signal });
     if (best?.obstacle !== null || signal.aborted) return;
-    await this.submit({ command: switchoverCommand(registry.state, held, best.node, reason) }, signal);
+    await this.submit({ command: switchoverCommand(held, best.node, reason) }, signal);
     log.info({ replicaset, term, next: best.node, reason }, "switching over to another primary");
   }
 

@@ -13,7 +13,6 @@ import { POLL_MS, REPORT_MS } from "#shared/databases/ha/timing.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { DatabaseActions, type ActionDeps } from "./actions.ts";
 
 interface Deps extends ActionDeps {
@@ -199,7 +198,7 @@ export class DatabaseLoop implements AsyncDisposable {
 
   /** Switches over before the agent exits, or else takes one long lease that lasts until the agent is back. */
   async #prepareShutdown(signal: AbortSignal): Promise<void> {
-    const { willRestart, leaseManager, engine, localState, registry } = this.#deps;
+    const { willRestart, leaseManager, engine, localState } = this.#deps;
     const restarts = this.#role.type === "holds" && (await willRestart());
     if (this.#role.type === "holds" && !restarts)
       await this.#actions
@@ -216,7 +215,7 @@ export class DatabaseLoop implements AsyncDisposable {
     const isHeld = (role = this.#role): boolean => role.type === "holds" && role.term === promoted?.term;
     if (promoted === null || !isHeld() || this.state.demotion !== null || signal.aborted) return;
     // Record the long lease first, so that no failover starts before it expires.
-    const notice = restarts && registry.state.level >= SINCE.restartNotice && { restarts };
+    const notice = restarts && { restarts };
     const command = {
       type: "master.serve",
       ...promoted,

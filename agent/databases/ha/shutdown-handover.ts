@@ -80,7 +80,7 @@ async function requestSwitchover(
     log.warn({ replicaset, reasons }, "no replica can take over before the primary stops");
     return "never";
   }
-  const command = switchoverCommand(registry.state, held, best.node, reason);
+  const command = switchoverCommand(held, best.node, reason);
   log.info({ replicaset, term: held.term, next: best.node, reason }, "switching over to another primary");
   // The registry shows the outcome, also of a request whose response is late.
   await registry.submit(command, { by: "agent", timeoutMs: ACTION_MS, signal }).catch(() => undefined);

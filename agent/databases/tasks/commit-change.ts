@@ -1,13 +1,7 @@
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Logins } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import {
-  publishesDraft,
-  stagingCommands,
-  zoneCommand,
-} from "#shared/databases/plans/legacy/staged-changes.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { Command } from "#shared/registry/command-catalog.ts";
 import { LOGIN_FIELDS, type ReplicaLogins } from "#shared/registry/records/database-node.ts";
 import type { DatabasePatch } from "#shared/registry/reducers/database-patch.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -34,17 +28,13 @@ export async function commitChange(
   const encrypted = await Promise.all(clear.map((one) => encryptLogins(logins, one, signal)));
   const patch: DatabasePatch = { ...fields, ...(encrypted.length > 0 && { logins: encrypted }) };
   const id = String(job);
-  const submit = async (command: Command): Promise<void> => {
-    signal.throwIfAborted();
-    const expect = { topic: "jobs", id, version: versionOf(registry.state, "jobs", id) } as const;
-    const { result } = await registry.submit(command, { by: "agent", signal, expect });
-    // Another database's job may have created the zone meanwhile.
-    if (!result.ok && result.refusal.kind !== "zone_exists") throw AppError.of(result.refusal);
-  };
-  if (!publishesDraft(registry.state)) return submit({ type: "database.change", ...patch });
-  const zone = zoneCommand(registry.state, patch);
-  if (zone !== null) await submit(zone);
-  for (const command of stagingCommands(registry.state, patch)) await submit(command);
+  signal.throwIfAborted();
+  const expect = { topic: "jobs", id, version: versionOf(registry.state, "jobs", id) } as const;
+  const { result } = await registry.submit(
+    { type: "database.change", ...patch },
+    { by: "agent", signal, expect },
+  );
+  if (!result.ok) throw AppError.of(result.refusal);
 }
 
 async function encryptLogins(logins: CommitDeps["logins"], clear: ReplicaLogins, signal: AbortSignal) {

@@ -22,7 +22,6 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
-import { baseOfChanges } from "#shared/databases/plans/legacy/staged-changes.ts";
 import { databaseOf, nodeOf, type Database } from "#shared/registry/queries/databases.ts";
 import type { SetSettings } from "#shared/registry/reducers/replica-set.ts";
 import { commitChange, type ClearPatch, type CommitDeps } from "./commit-change.ts";
@@ -59,9 +58,8 @@ export class ReplicaSetCreator {
     const spec = Value.Parse(JoinTaskParams, params);
     const { replicaset, name, nodes } = spec;
     const { registry, logins } = this.#deps;
-    const base = baseOfChanges(registry.state);
-    const database = databaseOf(base, replicaset);
-    const fresh = nodes.filter(({ uuid }) => nodeOf(base, uuid) === undefined);
+    const database = databaseOf(registry.state, replicaset);
+    const fresh = nodes.filter(({ uuid }) => nodeOf(registry.state, uuid) === undefined);
     // Only a set that keeps none of its replicas can do without its logins.
     const isKeyLost = logins.status().lost?.nodes.includes(database?.record.master ?? "") === true;
     const resetsLogins = isKeyLost && fresh.length === nodes.length;
@@ -77,7 +75,7 @@ export class ReplicaSetCreator {
         replicas: nodes.map((node) => ({
           uuid: node.uuid,
           ...(fresh.includes(node) && {
-            uri: `${hostInUrl(base.members.get(node.peer)?.addr ?? "")}:${node.port}`,
+            uri: `${hostInUrl(registry.state.members.get(node.peer)?.addr ?? "")}:${node.port}`,
           }),
         })),
         ...(fresh.length > 0 && (await this.#newReplicas(spec, { database, fresh, resetsLogins, signal }))),
@@ -99,9 +97,8 @@ export class ReplicaSetCreator {
   ): Promise<Pick<ClearPatch, "options" | "logins">> {
     const { replicaset, name, nodes } = spec;
     const { registry, logins } = this.#deps;
-    const base = baseOfChanges(registry.state);
-    const [model = nodeOf(base, database?.record.master ?? "")] = nodes.flatMap(
-      ({ uuid }) => nodeOf(base, uuid) ?? [],
+    const [model = nodeOf(registry.state, database?.record.master ?? "")] = nodes.flatMap(
+      ({ uuid }) => nodeOf(registry.state, uuid) ?? [],
     );
     const first = model === undefined || resetsLogins ? undefined : logins.open(model);
     const given = spec.user && decryptLogin(logins, nodes[0]?.uuid ?? "", spec.user);
@@ -111,7 +108,7 @@ export class ReplicaSetCreator {
     const address = spec.source?.address ?? database?.source ?? null;
     const login = loginOf(spec.source?.login && decryptLogin(logins, replicaset, spec.source.login));
     const source = address === null ? null : { address, login: login ?? inherited?.source ?? null };
-    if (source !== null && isRehearsal(base)) refuse(source, "this cluster is a rehearsal");
+    if (source !== null && isRehearsal(registry.state)) refuse(source, "this cluster is a rehearsal");
     const cfg = model?.cfg ?? (await this.#initialOptions(spec, source, signal));
     if (source !== null) await this.#checkSource(source, spec, cfg, { fresh, signal });
     const extra = login === null ? inherited : { ...NO_EXTRA_LOGINS, source: login };

@@ -57,7 +57,7 @@ export async function switchOver(
   const role = primaryRoleOf(registry.state, node, primary()?.host ?? "");
   if (next === null || role.type !== "holds") next = null;
   else {
-    const command = switchoverCommand(registry.state, role, next, "a job requested a switchover");
+    const command = switchoverCommand(role, next, "a job requested a switchover");
     const { result } = await registry.submit(command, { by: "agent", timeoutMs: ACTION_MS, signal });
     if (!result.ok && primary()?.node === node) throw AppError.of(result.refusal);
     if (!result.ok) next = null;

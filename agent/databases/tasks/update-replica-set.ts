@@ -5,7 +5,6 @@ import { Value } from "typebox/value";
 
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
-import { databaseToChange } from "#shared/databases/plans/legacy/staged-changes.ts";
 import {
   CHANGE_TASK,
   extraLoginsAfterChange,
@@ -24,6 +23,7 @@ import { randomPassword } from "#agent/lib/random-password.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { extraLoginsOf, loginOf, withLoginRoles } from "#shared/databases/logins.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 const TaskParams = Type.Object({ ...SetChange.properties, engine: EngineKind });
 
@@ -47,7 +47,7 @@ export function changeSetHandler(deps: Deps): TaskHandler {
   const execute = async (task: HostTask): Promise<null> => {
     const { engine, ...change } = Value.Parse(TaskParams, task.params);
     const { replicaset: uuid, name, promise: durability, port } = change;
-    const database = databaseToChange(registry.state, uuid);
+    const database = databaseOf(registry.state, uuid);
     if (database === undefined) throw new AppError("replicaset_not_found", { replicaset: uuid });
     if (change.cutover?.force === true && database.source !== null)
       await requireCommonHistory(registry.state, database, deps.engines);

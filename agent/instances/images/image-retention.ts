@@ -9,7 +9,7 @@ import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 import {
   CROWDED_VERSIONS,
   expiredImageVersions,
-  imageRetentionOf,
+  hasImageRetention,
 } from "#shared/registry/queries/image-retention.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
@@ -57,7 +57,7 @@ export class ImageRetention implements Disposable {
   #expired(backedUp?: ReadonlySet<string>): string[] {
     const { registry, membership, self } = this.#deps;
     const { state } = registry;
-    if (registry.status().leader !== self || imageRetentionOf(state) !== "on") return [];
+    if (registry.status().leader !== self || !hasImageRetention(state)) return [];
     // Finding the references reads all instances, which most clusters can skip.
     if (expiredImageVersions(state, new Map()).length === 0) return [];
     // A host's exports are known only from its report.

@@ -8,7 +8,6 @@ import {
   type AuditEvent,
   type Via,
 } from "#shared/registry/records/audit.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Repeated events are merged into one audit entry per window of this length. */
 export const AUDIT_WINDOW_MS = 10 * 60_000;
@@ -33,7 +32,6 @@ interface Event {
  */
 export function recordEvent({ registry, log }: AuditDeps, event: Event): void {
   log.audit(journalFields(event));
-  if (registry.state.level < SINCE.auditEvents) return;
   const { action, by, via } = event;
   const objects = event.objects
     .slice(0, AUDIT_OBJECTS_MAX)

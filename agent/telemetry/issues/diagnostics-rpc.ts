@@ -27,7 +27,6 @@ import { readOutput, type OutputLocation } from "./workload-output.ts";
 import type { KeptOutputs } from "./kept-outputs.ts";
 import type { KeptOutput, KeptOutputQuery } from "#shared/model/kept-output.ts";
 import { isRehearsal, isVacant } from "#shared/registry/queries/rehearsal.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const APPLIED_TIMEOUT_MS = 1000;
 const PROBE_TIMEOUT_MS = 4000;
@@ -166,7 +165,7 @@ export class MeshDiagnostics implements Diagnostics {
       .get(peer)
       ?.engines?.find(({ uuid }) => appliedSetOf(state, uuid) !== undefined);
     const key = datagramKey.current();
-    if (state.level < SINCE.failsafeDelegation || replica === undefined || key === null) return [];
+    if (replica === undefined || key === null) return [];
     return probeWatchdog(watchedNodeOf(state, replica.uuid, peer), key);
   }
 

@@ -5,7 +5,6 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { summarizeLeftovers, type Leftover } from "#shared/model/leftovers.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const CHECK_INTERVAL_MS = 5000;
 const IDLE_SURVEY_MS = 3_600_000;
@@ -46,8 +45,8 @@ export class LeftoverMonitor implements Disposable {
 
   async #check(): Promise<void> {
     const { registry, self, survey, clock } = this.#deps;
-    const { level, members, topicVersions } = registry.state;
-    if (registry.status().leader !== self || level < SINCE.leftovers) {
+    const { members, topicVersions } = registry.state;
+    if (registry.status().leader !== self) {
       [this.issues, this.#last] = [[], { ...this.#last, latestMs: 0 }];
       return;
     }

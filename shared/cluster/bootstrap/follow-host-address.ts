@@ -6,7 +6,6 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { oldestMember } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 export interface OwnAddresses {
   readonly peer: MemberId;
@@ -50,8 +49,7 @@ export function settleGuess(
 export function followAddress(state: Readonly<RegistryState>, own: OwnAddresses): AddressCommand | null {
   const { peer, addresses } = own;
   const member = state.members.get(peer);
-  if (member === undefined || state.level < SINCE.addressChanges || scopeOf(member.addr) === "loopback")
-    return null;
+  if (member === undefined || scopeOf(member.addr) === "loopback") return null;
   const nic = addresses.find(({ address }) => address === member.addr)?.if_name;
   if (nic !== undefined && nic !== member.addrNic) return { type: "member.update", peer, addr_nic: nic };
   const addr = hasAddress(own, member.addr) ? undefined : successorOf(member, addresses);

@@ -6,7 +6,6 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { findNameConflict } from "#shared/registry/queries/members.ts";
 import type { DeclaredEngine, Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** The host's own details that are stored in its member record. */
 export interface OwnMemberFacts {
@@ -49,13 +48,11 @@ export function sizesOf({
 export function nextMemberUpdate(
   record: Member | undefined,
   own: OwnMemberFacts,
-  level: number,
 ): CommandOf<"member.activate" | "member.update"> | null {
   if (record === undefined) return null;
   const meshAddrs = own.meshAddrs.slice(0, HOST_ADDRESSES_MAX);
   const { engines = [] } = own;
-  const enginesMatch =
-    level < SINCE.memberEngines || canonicalJson(record.engines ?? []) === canonicalJson(engines);
+  const enginesMatch = canonicalJson(record.engines ?? []) === canonicalJson(engines);
   const same =
     enginesMatch &&
     sameSet(record.mesh_addrs, meshAddrs) &&
@@ -91,13 +88,7 @@ export function planMemberRename(
   { peer, name }: Pick<OwnMemberFacts, "peer" | "name">,
 ): CommandOf<"member.update"> | { readonly taken: string } | null {
   const record = state.members.get(peer);
-  if (
-    record === undefined ||
-    record.name === name ||
-    state.level < SINCE.memberRenames ||
-    PLACEHOLDER_NAME.test(name)
-  )
-    return null;
+  if (record === undefined || record.name === name || PLACEHOLDER_NAME.test(name)) return null;
   const other = findNameConflict(state, { peer, name });
   return other === undefined ? { type: "member.update", peer, name } : { taken: other.name };
 }

@@ -11,7 +11,6 @@ import { replicaTrustOf } from "#shared/databases/tls.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { substituteLoginOf } from "#shared/databases/sharding/vshard-login.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -78,11 +77,11 @@ export function assignmentOf(
       const before = older === null ? undefined : state.configVersions.get(older);
       const own = decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self);
       const tls = replicaTrustOf(state, set);
-      const vshardUser = state.level < SINCE.shardingRoles ? null : substituteLoginOf(loginOf(own.user));
+      const vshardUser = substituteLoginOf(loginOf(own.user));
       return {
         ...optionsOf(own),
         ...(vshardUser !== null && shardsOf(state).includes(set) && { vshardUser }),
-        ...furtherLoginsOf(state.level, set, own),
+        ...furtherLoginsOf(set, own),
         replicaSet: {
           uuid: set.uuid,
           master,
@@ -96,9 +95,9 @@ export function assignmentOf(
           ...(known?.node === uuid && inSync !== undefined && { inSync }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(hasQuorum && quorum < majorityOf(peers.length) && { quorum }),
-          ...(state.level >= SINCE.portUsers && confirmsAtPort(applied, set) && { writesViaPort: true }),
+          ...(confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(keepsDirectWrites(state, set.uuid) && { keepsDirectWrites: true }),
-          ...(state.level >= SINCE.portUsers && set.readPort !== undefined && { hasReadPort: true }),
+          ...(set.readPort !== undefined && { hasReadPort: true }),
           ...(tls !== null && { tls }),
           ...(set.tls === "required" && { requiresTls: true }),
           ...(set.source !== undefined && {
@@ -191,12 +190,12 @@ export function primaryRoleOf(state: State, uuid: string, host: MemberId): Prima
 }
 
 /** Without `next`, the leader elects the successor. */
-export function switchoverCommand(state: State, held: Held, next: string | null, reason: string) {
+export function switchoverCommand(held: Held, next: string | null, reason: string) {
   const { replicaset, term, version } = held;
-  return { type: "master.release", replicaset, term, next, version, ...reasonField(state, reason) } as const;
+  return { type: "master.release", replicaset, term, next, version, ...reasonField(reason) } as const;
 }
 
-/** The field that puts a change of the primary into its replica set's history. Rules before level 4 have none. */
-export function reasonField({ level }: State, reason: string): { readonly reason?: string } {
-  return level < 4 ? {} : { reason: reason.slice(0, ROLE_CHANGE_REASON_CHARS_MAX).toWellFormed() };
+/** The field that puts a change of the primary into its replica set's history. */
+export function reasonField(reason: string): { readonly reason?: string } {
+  return { reason: reason.slice(0, ROLE_CHANGE_REASON_CHARS_MAX).toWellFormed() };
 }

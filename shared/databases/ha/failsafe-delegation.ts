@@ -2,7 +2,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { parseMeshAddress } from "#shared/lib/mesh-address.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { failsafeGrantorsOf } from "./failsafe-lease.ts";
 import type { Delegation, WatchedNode } from "./failsafe-renewer.ts";
 import { wasPromoted } from "./step-primary.ts";
@@ -22,7 +21,7 @@ export function delegationOf(
   { tenure, demotion }: Readonly<State>,
 ): Delegation | null {
   const { registry, role, assignment, local } = observation;
-  if (registry.level < SINCE.failsafeDelegation || assignment === null) return null;
+  if (assignment === null) return null;
   const { replicaset } = assignment;
   // The registry may be behind after a restart, but the record of a promotion is on disk.
   const promoted = local.promoted?.replicaset === replicaset ? local.promoted.term : 0;

@@ -3,7 +3,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { switchoverCommand } from "./desired-replication-role.ts";
 import { electPrimary } from "./election.ts";
 import { appliedSetReplicas } from "./set-replicas.ts";
@@ -35,7 +34,7 @@ export const PORT_BLOCKED = "other hosts cannot connect to the primary's port";
 /** Looks for the cause of interrupted replication, and releases the role if a failover would help. */
 export function watchDataPath(now: Step, record: Primary, tenure: Tenure, own: EngineReport): void {
   const { state, registry, nowMs, start } = now;
-  if (registry.level < SINCE.blockedPorts || !isReplicationInterrupted(now, tenure, own)) {
+  if (!isReplicationInterrupted(now, tenure, own)) {
     tenure.dataPath = null;
     return;
   }
@@ -52,7 +51,7 @@ export function watchDataPath(now: Step, record: Primary, tenure: Tenure, own: E
   if (quorum === null || !mayRelease || !hasSuccessor(now, record, report, quorum))
     tenure.dataPath = { ...path, isPending: false };
   else if (now.role.type === "holds")
-    start({ type: "submit", command: switchoverCommand(registry, now.role, null, PORT_BLOCKED) });
+    start({ type: "submit", command: switchoverCommand(now.role, null, PORT_BLOCKED) });
 }
 
 export function recordPortProbe(

@@ -1,5 +1,4 @@
 import type { Position } from "#shared/model/engine-status.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } from "./step-replicas.ts";
 import { recordPortProbe, watchDataPath } from "./step-data-path.ts";
@@ -32,7 +31,7 @@ export function actAsPrimary(now: Step): void {
   else
     now.start({
       type: "submit",
-      command: { type: "master.released", replicaset, term, position, ...reasonField(now.registry, reason) },
+      command: { type: "master.released", replicaset, term, position, ...reasonField(reason) },
     });
 }
 
@@ -187,7 +186,7 @@ function promote(now: Step, held: Held, tenure: Tenure, untilMs: number): void {
 function serve(now: Step, held: Held, tenure: Tenure): void {
   const { state, registry, nowMs, start } = now;
   const { replicaset, term } = held;
-  const record = registry.level < SINCE.announcements ? undefined : registry.masters.get(replicaset);
+  const record = registry.masters.get(replicaset);
   if (record !== undefined && record.writer?.term !== term)
     start({ type: "submit", command: { type: "master.writes", replicaset, term } });
   const own = state.reportMs >= tenure.sinceMs ? state.report : null;

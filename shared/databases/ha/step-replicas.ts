@@ -4,7 +4,6 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { shareHistory } from "#shared/model/replication-positions.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary, Readiness } from "#shared/registry/records/replica-set-primary.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { hasCaughtUp, whyNotReady } from "./readiness.ts";
 import type { Result, Step, Tenure } from "./step-types.ts";
 import { LAG_MS, POLL_MS, RETRY_MS } from "./timing.ts";
@@ -36,7 +35,7 @@ export function recordAnnouncement(
 
 /** Records which replicas are in sync, and so could replace the primary, and which of those are ready. */
 export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own: EngineReport): void {
-  const { state, registry, nowMs, start } = now;
+  const { state, nowMs, start } = now;
   const { replicaset, term } = record;
   const among = [...(now.assignment?.others ?? [])];
   // The replicas that were in sync with the previous primary get time to prove that they still are.
@@ -49,8 +48,7 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
     node in caughtUpMs && (state.peers[node]?.respondedMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS;
   const retained = tenure.dataPath?.isPending === true ? (record.synced ?? []) : [];
   const nodes = among.filter((node) => isInSync(node) || retained.includes(node));
-  const readiness =
-    registry.level < SINCE.readyReplicas ? undefined : readinessOf(now, record, tenure, nodes);
+  const readiness = readinessOf(now, record, tenure, nodes);
   const formerQuorum = formerQuorumOf(now, record, tenure, readiness?.quorum);
   for (const node of among) {
     const isSettled =
@@ -109,13 +107,13 @@ function readinessOf(now: Step, record: Primary, tenure: Tenure, synced: readonl
 
 /** A replica that was ready a moment ago may lack the last writes that the lower quorum acknowledged. */
 function formerQuorumOf(
-  { state, registry, engine }: Step,
+  { state, engine }: Step,
   { readiness, formerQuorum, among = [] }: Primary,
   tenure: Tenure,
   quorum: number | undefined,
 ): number | undefined {
   const lowest = formerQuorum ?? readiness?.quorum ?? Infinity;
-  if (registry.level < SINCE.formerQuorum || quorum === undefined || lowest >= quorum) {
+  if (quorum === undefined || lowest >= quorum) {
     tenure.raised = null;
     return undefined;
   }

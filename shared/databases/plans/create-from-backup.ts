@@ -8,11 +8,10 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
-import { databaseJobSpec, orderStep } from "./plan-dispatch.ts";
+import { databaseJobSpec } from "./plan-dispatch.ts";
 import { usedPorts } from "./port-allocation.ts";
 import type { SetSpec } from "./provision-replica-set.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { LogTarget } from "#shared/model/log-archive.ts";
 
 /** A backup, a host that can read it, and how far to replay its log. */
@@ -48,10 +47,6 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
     ...backup.target,
   };
   // Older agents can neither validate a backup's engine options nor roll back a failed database creation.
-  if (state.level < SINCE.rollbackSteps)
-    return databaseJobSpec({ what: "create_database", set }, name, {
-      after: [orderStep({ what: "restore_database", ...restore })],
-    });
   return databaseJobSpec(
     { what: "create_database", set: { ...set, saved_cfg: optionsFor(request, backup) }, restore },
     name,

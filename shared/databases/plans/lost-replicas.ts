@@ -5,7 +5,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import type { Database } from "#shared/registry/queries/databases.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
-import { databaseToChange } from "./legacy/staged-changes.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 
 interface LostReplicas {
   readonly database: Database;
@@ -27,7 +27,7 @@ export function findLostReplicas(state: Readonly<RegistryState>, now: EpochMs): 
     return member === undefined || (member.failedAt !== null && now - member.failedAt >= afterMs);
   };
   return managedSets.flatMap(({ uuid: id, nodes }) => {
-    const database = nodes.some(({ uuid }) => isLost(uuid)) ? databaseToChange(state, id) : undefined;
+    const database = nodes.some(({ uuid }) => isLost(uuid)) ? databaseOf(state, id) : undefined;
     const lost = database?.replicas.map(({ uuid }) => uuid).filter(isLost) ?? [];
     const primary = state.masters.get(id)?.node ?? null;
     const hasPrimary = primary !== null && !lost.includes(primary);

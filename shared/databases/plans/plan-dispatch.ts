@@ -20,7 +20,6 @@ import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
 import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
 import { databaseOf, type Database } from "#shared/registry/queries/databases.ts";
-import { databaseToChange, planOnBase } from "./legacy/staged-changes.ts";
 import { importSteps, ImportSpec } from "./import-sql-dump.ts";
 
 /** Schemas of the orders (job steps that the leader plans) that act on a whole replica set, by name. */
@@ -96,13 +95,12 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
   const database = databaseOf(registry, order.replicaset);
   if (database === undefined)
     return failedPlan({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
-  const changing = (plan: (base: Database) => Plan): Plan => planOnBase(registry, database, plan);
   switch (order.what) {
     case "scale_database":
-      return changing((base) => scaleSteps(view, base, order));
+      return scaleSteps(view, database, order);
     case "change_database": {
       const { what: _what, ...change } = order;
-      return changing((base) => changeSteps(view, base, change));
+      return changeSteps(view, database, change);
     }
     case "switch_database":
       return database.source === null
@@ -113,13 +111,13 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
     case "restore_database": {
       const { replicas } = order;
       return replicas !== undefined && hasNoHost(database.record, nodeLocationsOf(registry))
-        ? changing((base) => restoreLostSteps(view, base, order, replicas))
+        ? restoreLostSteps(view, database, order, replicas)
         : restoreSteps(view, database, order);
     }
     case "import_database":
       return importSteps(view, database, order.source);
     case "delete_database":
-      return deleteDatabaseSteps(view, databaseToChange(registry, database.id) ?? database);
+      return deleteDatabaseSteps(view, database);
   }
 }
 

@@ -1,6 +1,5 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
 import { claimedPorts } from "#shared/registry/queries/database-claims.ts";
 
@@ -23,8 +22,8 @@ export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number
 }
 
 /** Returns a new database's port fields. Null leaves the choice to muster, whose port is private. */
-export function portFieldsOf({ level }: Pick<RegistryState, "level">, port: number | null) {
-  return { port, ...(port === null && level >= SINCE.privatePorts && { private_port: true as const }) };
+export function portFieldsOf(port: number | null) {
+  return { port, ...(port === null && { private_port: true as const }) };
 }
 
 interface PortRange {

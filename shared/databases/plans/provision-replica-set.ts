@@ -13,7 +13,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { nodeLocationsOf, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { sourceStep } from "./follow-source.ts";
 import {
   HOST_TASK,
@@ -29,7 +28,6 @@ import { COPY_MS_MAX } from "./backup-restore-reinitialize.ts";
 import { oldestFirst } from "./engine-versions.ts";
 import { portOfNode } from "#shared/registry/queries/database-claims.ts";
 import type { Database, Replica } from "#shared/registry/queries/databases.ts";
-import { hasSharding } from "#shared/registry/queries/database-claims.ts";
 
 // Plans the creation, scaling and deletion of a named replica set.
 
@@ -60,12 +58,10 @@ export function createDatabaseSteps(
 ): Plan {
   const { name, engine, replicaset } = spec;
   const what = `create the database ${name}`;
-  if (view.registry.level < SINCE.shardingRoles && hasSharding(view.registry) && ENGINES[engine].shards)
-    return refused(what, "until all hosts run muster 0.5, the new database would become a shard");
   if (ENGINES[engine].reservedNames?.test(name) === true)
     return refused(what, `its login would have the same name, which ${engine} reserves; choose another name`);
   const obstacle =
-    whyNoSharding(view.registry, engine, spec) ??
+    whyNoSharding(engine, spec) ??
     (spec.tls === undefined ? null : whyNoTls(view.registry, engine)) ??
     (spec.promise === "safe" ? whyOptionsUnsafe(engine, spec.options ?? {}, replicas.length) : null);
   if (obstacle !== null) return refused(what, obstacle);
@@ -92,23 +88,23 @@ export function createDatabaseSteps(
       { ...spec, ...found.recorded, ...choiceOf(view.registry, nodes.length), port, nodes },
       nodes[0]?.peer ?? "",
     ),
-    ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(view.registry, nodes)]),
+    ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(nodes)]),
     // Such replicas start by copying the primary's files, and commits wait until enough of them have.
-    ...(ENGINES[engine].hasStorageFields && restore === undefined ? readySteps(view.registry, nodes) : []),
+    ...(ENGINES[engine].hasStorageFields && restore === undefined ? readySteps(nodes) : []),
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
   ];
-  if (view.registry.level >= SINCE.rollbackSteps) {
-    const abandon = {
-      type: "replicaset.abandon",
-      uuid: replicaset,
-      nodes: replicas,
-      from_backup: restore !== undefined,
-    } as const;
-    // Retain the data on rollback: an application may have written to the new database before its restore failed.
-    const drop = dropStep(nodes, { keeps: abandon.from_backup });
-    steps.push({ do: "commands", commands: [abandon], only: "rollback" }, { ...drop, only: "rollback" });
-  }
+
+  const abandon = {
+    type: "replicaset.abandon",
+    uuid: replicaset,
+    nodes: replicas,
+    from_backup: restore !== undefined,
+  } as const;
+  // Retain the data on rollback: an application may have written to the new database before its restore failed.
+  const drop = dropStep(nodes, { keeps: abandon.from_backup });
+  steps.push({ do: "commands", commands: [abandon], only: "rollback" }, { ...drop, only: "rollback" });
+
   return {
     steps,
     log: [
@@ -120,12 +116,10 @@ export function createDatabaseSteps(
 
 /** A request for one replica is a choice only if the cluster has the hosts for failover. */
 function choiceOf(
-  { level, members }: Readonly<RegistryState>,
+  { members }: Readonly<RegistryState>,
   count: number,
 ): Pick<JoinTaskParams, "single_by_choice"> {
-  return count === 1 && members.size >= REPLICAS_DEFAULT && level >= SINCE.singleByChoice
-    ? { single_by_choice: true }
-    : {};
+  return count === 1 && members.size >= REPLICAS_DEFAULT ? { single_by_choice: true } : {};
 }
 
 export interface PlacedReplica extends Replica {
@@ -191,7 +185,7 @@ export function scaleSteps(
       ...(left.length === 0
         ? []
         : [dropStep(left.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "" })))]),
-      ...readySteps(registry, added),
+      ...readySteps(added),
     ],
     log: [
       ...found.hosts.map((host) => `adding a replica of ${name} on ${host.name}`),
@@ -260,12 +254,10 @@ export function whyNoTls({ cluster }: Readonly<RegistryState>, engine: EngineKin
 
 /** Returns why a database cannot get a sharding role or weight, or null. */
 export function whyNoSharding(
-  { level }: Readonly<RegistryState>,
   engine: EngineKind,
   { sharding, weight }: Pick<SetSpec, "sharding" | "weight">,
 ): string | null {
   if ((sharding ?? weight) === undefined) return null;
-  if (level < SINCE.shardingRoles) return "sharding roles and weights need muster 0.5 on all hosts";
   return ENGINES[engine].shards || sharding === "none" ? null : "sharding needs Tarantool";
 }
 
@@ -292,11 +284,8 @@ export function hostStep(
   return { do: "hosts", work: HOST_TASK, timeout_ms: START_MS_MAX, tasks };
 }
 
-export function readySteps(
-  { level }: Readonly<RegistryState>,
-  nodes: readonly { readonly uuid: string; readonly peer: MemberId }[],
-): StepSpec[] {
-  if (level < SINCE.readyReplicas || nodes.length === 0) return [];
+export function readySteps(nodes: readonly { readonly uuid: string; readonly peer: MemberId }[]): StepSpec[] {
+  if (nodes.length === 0) return [];
   const tasks = nodes.map(({ uuid: node, peer }) => ({ peer, params: { node } }));
   return [{ do: "hosts", work: READY_TASK, timeout_ms: COPY_MS_MAX, tasks }];
 }

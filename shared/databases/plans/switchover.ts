@@ -7,7 +7,6 @@ import { rank, whyExcluded } from "#shared/databases/ha/promotion-candidates.ts"
 import { placedReplicasOf, refused, type PlacedReplica, type Plan } from "./provision-replica-set.ts";
 import { appliedSetReplicas, priorityOf } from "#shared/databases/ha/set-replicas.ts";
 import type { Database } from "#shared/registry/queries/databases.ts";
-import { promotionCommands, publicationWarnings, publishesDraft } from "./legacy/staged-changes.ts";
 
 // Plans a switchover: a requested change of primary, as opposed to a failover.
 
@@ -114,9 +113,7 @@ function forcedPromotionSteps(
   if (liveReportOf(view, place?.peer ?? "") === null)
     return refused(`promote the replica on ${host}`, "the host is not responding");
   const { id: replicaset } = database;
-  const commands = publishesDraft(view.registry)
-    ? promotionCommands(replicaset, uuid)
-    : [{ type: "database.promote", uuid: replicaset, node: uuid } as const];
+  const commands = [{ type: "database.promote", uuid: replicaset, node: uuid } as const];
   const condition = { topic: "masters", id: replicaset, is: { field: "node", in: [uuid] } };
   return {
     steps: [
@@ -124,10 +121,7 @@ function forcedPromotionSteps(
       { do: "until", conditions: [condition], timeout_ms: SWITCH_MS_MAX },
       { do: "answer", result: { host } },
     ],
-    log: [
-      `promoting the replica on ${host} with its current data`,
-      ...publicationWarnings(view.registry, database),
-    ],
+    log: [`promoting the replica on ${host} with its current data`],
   };
 }
 

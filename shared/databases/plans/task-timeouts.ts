@@ -4,7 +4,6 @@ import type { HostsStep, TaskOutcome } from "#shared/registry/records/job.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./update-replica-set.ts";
 import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./provisioning-tasks.ts";
 import { RESTORE_TASK } from "./backup-restore-reinitialize.ts";
@@ -57,8 +56,6 @@ export function overdueOutcome(
         : null;
     }
     case CHANGE_TASK:
-      if (state.level < SINCE.rollbackSteps)
-        return unconfirmed("the change may be only partly stored; repeat the command to complete it");
       return isCommitted(state, job, params as SetChange) ? { ok: true, result: null } : null;
     case FOLLOW_TASK:
       return unconfirmed("the change is stored, and the replica on that host applies it when it can");

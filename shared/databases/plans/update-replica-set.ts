@@ -156,7 +156,7 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
   const obstacle =
     whyUnsafe(set, requested, { engine, cfg: database.options }) ??
     whyUnsupported(registry, set, requested, engine) ??
-    whyNoSharding(registry, engine, requested) ??
+    whyNoSharding(engine, requested) ??
     whyAllMustRespond(requested, engine, away);
   if (obstacle !== null) return refused(what, obstacle);
   const peers = replicas.map(({ place }) => place.peer);
@@ -199,7 +199,7 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
       ...(cutover?.force === false ? [sourceStep(placed, "final")] : []),
       hostsStep(CHANGE_TASK, [{ peer: at.place.peer, params: { ...change, engine } }]),
       hostsStep(FOLLOW_TASK, tasks({})),
-      ...readySteps(registry, unsettled),
+      ...readySteps(unsettled),
       ...(needsRestart ? [{ do: "plan", order: restart, timeout_ms: PLAN_MS_MAX } as const] : []),
       { do: "answer", result: { replicaset, name: requested.name ?? name } },
     ],

@@ -17,7 +17,6 @@ import {
   type AdvertisedNode,
   type AdvertisedSet,
 } from "#shared/databases/discovery/advertised-sets.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import type { Endpoint, Route, Server } from "./control-messages.ts";
 
@@ -37,7 +36,6 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
   const sets = new Map(replicaSets.filter(isProxied).map((set) => [set.uuid, set]));
   if (sets.size === 0) return [];
   const locations = nodeLocationsOf(state);
-  const hasPortUsers = state.level >= SINCE.portUsers;
   const decrypted = ({ uuid }: AdvertisedNode): DecryptedNode | null => {
     const node = nodes.find((one) => one.uuid === uuid);
     return node === undefined ? null : context.openLogins(node);
@@ -58,7 +56,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
     });
     const variants = (): Pick<Route, "users"> => {
       const node = hasFurtherLogins ? decrypted(master) : null;
-      const { logins = [] } = node === null ? {} : furtherLoginsOf(state.level, set, node);
+      const { logins = [] } = node === null ? {} : furtherLoginsOf(set, node);
       return logins.length === 0 ? {} : { users: logins.map(({ name }) => name) };
     };
     const primary = takesWrites ? targetOf(master) : null;
@@ -68,7 +66,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       if (hasQuorum || !confirmsAtPort(applied, set)) return { safe: null };
       const replicas = readyMajorityOf(set, state.masters.get(replicaset)) - 1;
       const peers = advertised.replicas.map((node) => ({ ...targetOf(node), login: loginAt(node) }));
-      return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }), ...variants() };
+      return { safe: { replicas, login: loginAt(master) }, peers, ...variants() };
     };
     const reads = (): Pick<Route, "target" | "readOnly" | "users"> => {
       const reader = readReplicaOf(advertised, {
@@ -78,7 +76,6 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       });
       if (reader !== undefined) return { target: targetOf(reader) };
       if (protocol === null) return { target: null };
-      if (!hasPortUsers) return { target: primary };
       const readOnly = { protocol, login: loginAt(master) };
       return { target: primary, readOnly, ...variants() };
     };
@@ -91,7 +88,7 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
   const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((advertised) => {
     const current = routesTo(advertised);
     const isFollowing = sets.get(advertised.uuid)?.source !== undefined;
-    if (state.level < SINCE.failsafeDelegation || isFollowing || current.length === 0) return current;
+    if (isFollowing || current.length === 0) return current;
     const { master, takesWrites, epoch: term } = advertised;
     const all = [master, ...advertised.replicas];
     const alternatives = all.flatMap((node) => {

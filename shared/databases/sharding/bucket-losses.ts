@@ -9,7 +9,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { bucketsHeld, doubledAmong } from "./bucket-placement.ts";
 import { actualPrimaryOf } from "./vshard-config.ts";
 import { isLoading } from "#shared/databases/ha/readiness.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Names the changes that strand buckets, so that no shard has them, or double them, so that two shards do.
 
@@ -57,8 +56,6 @@ function strandingLosses(facts: Facts, set: ReplicaSet): Loss[] {
   const { uuid, name = uuid } = set;
   const risk = strandingRiskOf(facts, set);
   // Agents before that rules level report no buckets.
-  if (risk === null && facts.registry.level < SINCE.shardingRoles)
-    return [requestedLoss("data", `Any buckets of shard ${name} become unreachable.`)];
   const text = `Shard ${name} ${risk}, whose data becomes unreachable. To move them first, run \`muster sharding drain ${cliNameOrId(name, uuid)}\`.`;
   return risk === null ? [] : [identifiedBy(sideEffectLoss(text), "stranding", uuid)];
 }

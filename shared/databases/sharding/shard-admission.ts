@@ -3,7 +3,6 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { InitialBuckets } from "#shared/registry/records/sharding.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import {
   bucketsHeld,
   divideBuckets,
@@ -37,7 +36,7 @@ export function awaitsBuckets(state: State, { set, report }: ObservedShard): boo
 
 export function admit(state: State, own: ObservedShard, all: readonly ObservedShard[]): Admission {
   const { version = 0, buckets = 0 } = appliedConfiguration(state) ?? {};
-  const mayRecord = state.level >= SINCE.shardingRoles && state.cluster?.bucketBootstrap === undefined;
+  const mayRecord = state.cluster?.bucketBootstrap === undefined;
   if (!awaitsBuckets(state, own)) {
     const command: Command = { type: "sharding.bootstrap", version, ranges: [] };
     return { isReady: true, ...(mayRecord && { command }) };

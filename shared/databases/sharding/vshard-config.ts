@@ -1,5 +1,4 @@
 import { loginOf } from "#shared/databases/logins.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import type { RebalancerOptions } from "#shared/model/sharding.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
@@ -10,8 +9,7 @@ import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { substituteLoginOf, URI_LOGIN_RULE } from "./vshard-login.ts";
+import { substituteLoginOf } from "./vshard-login.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -57,13 +55,13 @@ export function vshardConfig(state: State, config: Configuration, recipient: Rec
     // Muster creates users only on the primary, from where they replicate.
     const isRunByMuster = set.nodes.some((one) => declared.has(one.uuid));
     const source = isRunByMuster ? nodes.get(primary ?? set.master) : undefined;
-    const shared = source && uriPrefixOf(open(source), state.level >= SINCE.shardingRoles);
+    const shared = source && uriPrefixOf(open(source));
     return set.nodes
       .flatMap((one) => (one.off ? [] : (nodes.get(one.uuid) ?? [])))
       .map((node) => [
         node.uuid,
         {
-          uri: (shared ?? uriPrefixOf(open(node), false)) + node.uri,
+          uri: (shared ?? uriPrefixOf(open(node))) + node.uri,
           name: node.name,
           ...(node.uuid === primary && { master: true }),
           ...(role !== "storage" && { zone: String(node.zoneId) }),
@@ -83,12 +81,10 @@ export function vshardConfig(state: State, config: Configuration, recipient: Rec
   };
 }
 
-function uriPrefixOf({ uuid, user = "" }: DecryptedNode, hasSubstitute: boolean): string {
+function uriPrefixOf({ user = "" }: DecryptedNode): string {
   const substitute = substituteLoginOf(loginOf(user));
   if (substitute === null) return user === "" ? "" : `${user}@`;
-  if (hasSubstitute) return `${substitute.name}:${substitute.password}@`;
-  const reason = `${URI_LOGIN_RULE}, because vshard reads it in a URI`;
-  throw new AppError("cfg_error", { where: `the user of the node ${uuid}`, reason });
+  return `${substitute.name}:${substitute.password}@`;
 }
 
 /** What the applied configuration requires of one Tarantool while sharding is on. */

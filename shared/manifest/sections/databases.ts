@@ -27,8 +27,6 @@ import { usersOfDatabases } from "#shared/registry/queries/workload-references.t
 import type { RegistryState } from "#shared/registry/state.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { shardingRoleOf } from "#shared/registry/queries/sharding.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import {
   allDatabases,
   databaseNamed,
@@ -47,7 +45,7 @@ const MIB = 2 ** 20;
 function fieldsOf(state: State, database: Database) {
   const { engine = DEFAULT_ENGINE, memory, storage, tls, record } = database;
   // Before that rules level, the role cannot be chosen.
-  const role = state.level < SINCE.shardingRoles ? "none" : shardingRoleOf(state, record);
+  const role = shardingRoleOf(state, record);
   return {
     engine,
     replicas: database.replicaCount,
@@ -95,9 +93,6 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: F
   const memory = spec.memory === undefined ? null : mibOf(spec.memory) * MIB;
   const refusal = refusedFieldOf(engine, { ...storage, memory }, options);
   if (refusal !== null) throw invalid([...path, refusal.field], refusal.rule);
-  requireRulesLevel(state, ENGINES[engine].sinceLevel, `the engine ${engine}`);
-  if (spec.backup_interval_h !== undefined)
-    requireRulesLevel(state, SINCE.databaseBackupInterval, "a database's own backup interval");
   return {
     engine,
     replicas: spec.replicas ?? before?.replicas ?? Math.min(REPLICAS_DEFAULT, state.members.size),
@@ -128,7 +123,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const replicaset = newUuid();
   const uuids = Array.from({ length: replicas }, newUuid);
   const optional = {
-    ...portFieldsOf(draft.state, port),
+    ...portFieldsOf(port),
     ...storageFieldsIn({ ...spec, disk: bytesOf(desired.disk) ?? undefined }),
     ...(tls !== null && { tls }),
     ...(Object.keys(options).length > 0 && { options }),
@@ -229,13 +224,9 @@ function requireDistinctPorts(listed: Readonly<Record<string, DatabaseSpec>>): v
     }
 }
 
-function exportLogins(
-  { openLogins, hasNewFields, notes }: ExportContext,
-  { name, replicas: [node] }: Database,
-): Values {
+function exportLogins({ openLogins, notes }: ExportContext, { name, replicas: [node] }: Database): Values {
   try {
-    const roles = node?.extraLogins === undefined ? {} : rolesOf(openLogins(node));
-    if (hasNewFields || Object.keys(roles).length === 0) return roles;
+    return node?.extraLogins === undefined ? {} : rolesOf(openLogins(node));
   } catch (error) {
     if (!isKind(error, "logins_unavailable")) throw error;
   }

@@ -26,8 +26,6 @@ import {
 } from "#shared/registry/queries/images.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { withStableRelease } from "#shared/registry/reducers/desired-state-updates.ts";
-import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Hides the query of a URL, which may be a signature, and passwords in the arguments. */
 export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
@@ -108,7 +106,6 @@ export function imageAddition(
   const unchanged = isSame(stored, definition) ? existing?.version : undefined;
   const version = Number(explicit ?? unchanged ?? nextImageVersion(view.registry, name, definition));
   const addition = { type: "image.add", name, version, definition } as const;
-  requireRulesLevelFor(view.registry, addition);
   return addition;
 }
 
@@ -119,7 +116,7 @@ export function planImage(
   addition: CommandOf<"image.add">,
   isPinned = false,
 ): void {
-  const expires = !isPinned && draft.state.level >= SINCE.imageRetention;
+  const expires = !isPinned;
   const command = { ...addition, ...(expires && { expires }) };
   const name = imageId(command.name, command.version);
   if (isSame(draft.state.images.get(name)?.definition, command.definition)) return;

@@ -46,7 +46,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
   instancesByName(state).filter((one) => isStandalone(one) && !one.deleting);
@@ -126,7 +125,7 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const reinstalls = needsReinstall(before, desired);
   const options = pickFields(to, OPTION_NAMES.filter(differs));
   const template = newTemplateOf(before, desired);
-  const noInterval = view.registry.level < SINCE.volumeBackups ? 0 : null;
+  const noInterval = null;
   const changes = {
     ...(template && { disk_template: template }),
     ...(!reinstalls && { system: image }),
@@ -174,7 +173,7 @@ function startAfterFailure({ uuid }: Instance): StepSpec {
 
 export const instancesSection: Section = {
   key: "instances",
-  export: ({ view, showsSecrets, hasNewFields }) =>
+  export: ({ view, showsSecrets }) =>
     sortedMap(
       standaloneInstances(view.registry).map((instance) => {
         const described = {
@@ -185,7 +184,7 @@ export const instancesSection: Section = {
           instance.name,
           compact(
             showsSecrets ? described : maskedSpec(described),
-            instanceDefaults(view, described, instance.kind, hasNewFields ? undefined : instance.vcpus),
+            instanceDefaults(view, described, instance.kind),
           ),
         ];
       }),

@@ -1,4 +1,3 @@
-import type { ManifestChange } from "#shared/contract/manifest.ts";
 import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { clusterOrderStep } from "#shared/scaling-groups/action-job-specs.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
@@ -10,15 +9,14 @@ import {
   describeScalingGroup,
   instanceTemplateOf,
   maskedScalingGroup,
-  scalingGroupDefaults,
+  SCALING_GROUP_DEFAULTS,
 } from "#shared/manifest/scaling-group-spec.ts";
 import { compact, diff, requireUnchanged, sortedMap, type Section } from "#shared/manifest/section.ts";
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
 import { clustersNamed, nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { asPolicies, shortened, type ShortGroup } from "#shared/manifest/group-shorthand.ts";
-import { namedInheritedFields, withInheritedValues } from "#shared/manifest/inherited-behavior.ts";
+import { shortened } from "#shared/manifest/group-shorthand.ts";
 import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
 import { definitionSteps } from "#shared/manifest/reconciled-group-steps.ts";
 import { ScriptedGroupPlan } from "#shared/manifest/scripted-group-steps.ts";
@@ -37,18 +35,13 @@ const KIND = "scaling group";
 const clustersByName = ({ scalingGroups }: Readonly<RegistryState>) =>
   Map.groupBy(scalingGroups.values(), ({ name }) => name);
 
-export function* planGroup(
-  draft: Draft,
-  name: string,
-  spec: ScalingGroupSpec,
-  { isExport }: { readonly isExport: boolean },
-): Steps<void> {
+export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): Steps<void> {
   const { view, state, options } = draft;
   const path = ["scaling_groups", name];
   const [existing, ...others] = clustersNamed(state, name);
   if (others.length > 0) throw invalid(path, "several scaling groups have this name");
   const before = existing === undefined ? null : describeScalingGroup(draft.before, existing);
-  const reconciles = isReconcilable(state, existing);
+  const reconciles = isReconcilable(existing);
   const volumes = defineVolumes(
     { path, prunes: options.prunes },
     spec.volumes,
@@ -68,16 +61,8 @@ export function* planGroup(
   const shown = shortened(desired);
   const fields = [
     ...(existing === undefined || before === null
-      ? diff(null, compact(shown, scalingGroupDefaults(view)), () => maskedScalingGroup(shown))
-      : withRemovedFields(
-          changedFields(draft.before.registry, existing, {
-            before: shortened(before),
-            desired: shown,
-            isExport,
-          }),
-          spec,
-          scalingGroupDefaults(view),
-        )),
+      ? diff(null, compact(shown, SCALING_GROUP_DEFAULTS), () => maskedScalingGroup(shown))
+      : withRemovedFields(diff(shortened(before), shown, maskedScalingGroup), spec, SCALING_GROUP_DEFAULTS)),
     ...(outdated === 0 ? [] : [{ field: "instances of an unfinished update", from: outdated, to: 0 }]),
   ];
   if (fields.length === 0) return;
@@ -128,26 +113,6 @@ export function* planGroup(
   else removeUnusedSpecs(draft, id);
 }
 
-/** Naming an inherited value is a change, except in an export, which only repeats it. */
-function changedFields(
-  registry: Readonly<RegistryState>,
-  cluster: ScalingGroup,
-  {
-    before,
-    desired,
-    isExport,
-  }: { readonly before: ShortGroup; readonly desired: ShortGroup; readonly isExport: boolean },
-): ManifestChange["fields"] {
-  const changed = diff(
-    withInheritedValues(registry, cluster, before),
-    withInheritedValues(registry, cluster, desired),
-    maskedScalingGroup,
-  );
-  if (isExport && changed.length === 0) return [];
-  const named = namedInheritedFields(before, desired);
-  return [...changed.filter(({ field }) => !named.some((one) => one.field === field)), ...named];
-}
-
 /** Counts the instances that an unfinished update has left on another of the cluster's own profiles, or not ready. */
 function countOutdated(
   state: Readonly<RegistryState>,
@@ -174,7 +139,7 @@ function removeUnusedSpecs(draft: Draft, cluster: string): void {
 
 export const scalingGroupsSection: Section = {
   key: "scaling_groups",
-  export({ view, showsSecrets, hasNewFields, notes }) {
+  export({ view, showsSecrets, notes }) {
     const { registry } = view;
     const all = [...clustersByName(registry)];
     const repeated = all.flatMap(([name, clusters]) => (clusters.length > 1 ? [name] : []));
@@ -184,16 +149,10 @@ export const scalingGroupsSection: Section = {
       notes.push("Senlin receivers, and Senlin nodes outside a scaling group, are omitted.");
     const entries = all.flatMap(([name, [cluster, other]]) => {
       if (cluster === undefined || other !== undefined) return [];
-      const described = shortened(describeScalingGroup(view, cluster));
-      const { inherited: _inherited, ...own } = described;
-      const short = hasNewFields ? withInheritedValues(registry, cluster, described) : own;
-      const older = hasNewFields || short.port === undefined ? null : asPolicies(short);
-      const group = older === null || typeof older === "string" ? short : older;
+      const group = shortened(describeScalingGroup(view, cluster));
       const image = group.image && shortImageName(view, group.image);
       const shown = { ...(showsSecrets ? group : maskedScalingGroup(group)), image };
-      return [
-        [name, compact(shown, scalingGroupDefaults(view, hasNewFields ? undefined : group.vcpus))] as const,
-      ];
+      return [[name, compact(shown, SCALING_GROUP_DEFAULTS)] as const];
     });
     return sortedMap(entries);
   },

@@ -1,7 +1,6 @@
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { formatBytes } from "#shared/lib/human-readable-format.ts";
 import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { compact, diff, isSame, stepsOf, unmask, type Section } from "#shared/manifest/section.ts";
@@ -9,7 +8,6 @@ import { BUCKETS_DEFAULT, type RebalancerOptions } from "#shared/model/sharding.
 import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { routersOf, shardsOf } from "#shared/registry/queries/sharding.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { databasesSection } from "./databases.ts";
 
@@ -68,7 +66,6 @@ function summaryOf({ application, ...others }: Settings) {
 
 function planSharding(draft: Draft, spec: ShardingSpec): void {
   const { state } = draft;
-  requireRulesLevel(state, SINCE.databaseChanges, "the manifest's section sharding");
   const before = describe(state);
   const desired = desiredOf(state, spec, before);
   const fields = diff(before && summaryOf(before), summaryOf(desired));
@@ -116,11 +113,9 @@ export function* applyDatabasesAndSharding(draft: Draft, manifest: Manifest): St
 
 export const shardingSection: Section = {
   key: "sharding",
-  export({ view: { registry }, showsSecrets, hasSharding, notes }) {
+  export({ view: { registry }, showsSecrets }) {
     const settings = describe(registry);
     if (settings === null) return {};
-    if (hasSharding) return compact(showsSecrets ? settings : withoutSecrets(settings));
-    notes.push("The settings of `muster sharding set` are omitted.");
-    return {};
+    return compact(showsSecrets ? settings : withoutSecrets(settings));
   },
 };

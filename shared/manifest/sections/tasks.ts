@@ -2,7 +2,6 @@ import type { DocumentPath } from "#shared/contract/check-document.ts";
 import { TASK_TEMPLATE_FIELDS, type TaskSpec } from "#shared/contract/tasks.ts";
 import { whyInvalidSchedule, whyInvalidTimeZone } from "#shared/lib/cron-schedule.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { requireAddressTargets } from "#shared/manifest/address-targets.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
@@ -16,7 +15,6 @@ import { TASK_TIMEOUT_S_DEFAULT, TIME_ZONE_DEFAULT } from "#shared/model/tasks.t
 import { allTasks, taskNamed } from "#shared/registry/queries/tasks.ts";
 import { optionsOf } from "#shared/registry/records/instance.ts";
 import type { Task, TaskTemplate } from "#shared/registry/records/task.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 const KIND = "task";
 const DEFAULTS = { vcpus: 0, time_zone: TIME_ZONE_DEFAULT, timeout_s: TASK_TIMEOUT_S_DEFAULT };
@@ -66,7 +64,6 @@ function defineTask(draft: Draft, path: DocumentPath, name: string, given: TaskS
 
 function planTask(draft: Draft, name: string, spec: TaskSpec): void {
   const path = ["tasks", name];
-  requireRulesLevel(draft.state, SINCE.tasks, "tasks");
   const existing = taskNamed(draft.state, name);
   const definition = defineTask(draft, path, name, spec);
   const fields = existing

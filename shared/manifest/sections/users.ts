@@ -2,9 +2,7 @@ import { userNameRule } from "#shared/cluster/bootstrap/validate-credential-form
 import { invalid } from "#shared/manifest/draft.ts";
 import { compact, diff, sortedMap, stepsOf, type Section, type Values } from "#shared/manifest/section.ts";
 import { findUserByName, usersByUid } from "#shared/registry/queries/users.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { storedScopeOf } from "#shared/model/user-roles.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 /** A manifest holds no passwords. The job runs as its user, so it changes neither that user's role nor deletes them. */
 export const usersSection: Section = {
@@ -17,7 +15,6 @@ export const usersSection: Section = {
       const existing = findUserByName(draft.state.users, given);
       if (scope !== undefined && role !== "deployer")
         throw invalid([...path, "deploys"], "is only for the role deployer");
-      if (role === "deployer") requireRulesLevel(draft.state, SINCE.deployers, "the role deployer");
       const rights = { role, ...(role === "deployer" && { deploys: storedScopeOf(scope) }) };
       const fields = diff<Values>(existing && { role: existing.role, deploys: existing.deploys }, rights);
       if (fields.length === 0) continue;

@@ -3,7 +3,6 @@ import type { BackupOwner } from "#shared/lib/backup-choice.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ANCESTORS_MAX, type Ancestry } from "#shared/model/stored-backups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Other programs, other clusters and other incarnations of this cluster may use the same bucket or directory. A backup's id ends with a tag
 // of its writer, so the name of each file and upload proves who wrote it, even if backup.json was never written. A new cluster's tag comes from
@@ -84,16 +83,15 @@ export function ownTagOf(state: State): string {
   return state.cluster?.ancestry?.tag ?? clusterTagOf(state);
 }
 
-/** Returns the ancestry of a cluster that `host` recovers from `state`. `lineage` is random. */
+/** Returns the ancestry of a cluster that is recovered from `state`. `lineage` is random. */
 export function ancestryAfterRecovery(
-  state: State & Pick<RegistryState, "level">,
-  { lineage, host, atMs }: { readonly lineage: string; readonly host: string; readonly atMs: number },
+  state: State,
+  { lineage, atMs }: { readonly lineage: string; readonly atMs: number },
 ): Ancestry {
   const parent = { tag: ownTagOf(state), untilMs: atMs };
   return {
     tag: tagFrom(lineage),
     ancestors: [...(state.cluster?.ancestry?.ancestors ?? []), parent].slice(-ANCESTORS_MAX),
-    ...(state.level < SINCE.incarnationTags && { olderAgents: { except: host } }),
   };
 }
 

@@ -2,7 +2,6 @@ import { DAILY_H } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { groupNodeOf } from "./scaling-groups.ts";
 import { isCreatedAtLevelSix } from "./private-ports.ts";
 
@@ -11,7 +10,7 @@ type State = Readonly<RegistryState>;
 /** Whether an instance, or its scaling group, already had disks before `SINCE.volumeBackups`. */
 export function hasOldDisks(state: State, instance: Instance): boolean {
   const group = state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? "");
-  if (instance.hasNewDisks || group?.desiredState?.hasNewDisks) return false;
+  if (instance.hasNewDisks) return false;
   return !isCreatedAtLevelSix(state, group?.initAt ?? instance.createdAt);
 }
 
@@ -26,11 +25,10 @@ export function backupIntervalOf(state: State, instance: Instance): number | und
   return INSTANCE_KINDS[kind].isVm || kind === "fake" || hasOldDisks(state, instance) ? undefined : DAILY_H;
 }
 
-/** Returns what a record or a profile stores for a spec's `backup_interval_h`. Older agents store no 0. */
+/** Returns what a record or a profile stores for a spec's `backup_interval_h`. */
 export function storedBackupInterval(
-  { level }: Pick<State, "level">,
   hours: number | null | undefined,
   hasDisks: boolean,
 ): number | undefined {
-  return hours === 0 && (level < SINCE.volumeBackups || !hasDisks) ? undefined : (hours ?? undefined);
+  return hours === 0 && !hasDisks ? undefined : (hours ?? undefined);
 }

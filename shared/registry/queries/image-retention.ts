@@ -1,10 +1,11 @@
 import { IMAGE_VERSIONS_MAX } from "#shared/registry/limits.ts";
 import type { ImageVersion } from "#shared/registry/records/image.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { Reference } from "#shared/model/references.ts";
 import { allImageVersions } from "./images.ts";
 import { CLUSTER_SCOPE, settingId } from "./settings.ts";
+import type { SettingValue } from "#shared/model/settings.ts";
+import { keepsImageVersions } from "#shared/registry/level-6/readers.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -14,12 +15,14 @@ export const UNUSED_VERSIONS_KEPT = 10;
 /** Above this many versions, fewer unused ones stay, so that no release reaches the limit. */
 export const CROWDED_VERSIONS = IMAGE_VERSIONS_MAX - 256;
 
-/** Returns whether old versions are removed. `undecided` is off: the cluster is older than the setting, and has not set it. */
-export function imageRetentionOf({ level, settings, cluster }: State): "on" | "off" | "undecided" {
-  if (level < SINCE.imageRetention) return "off";
-  const value = settings.get(settingId({ scope: CLUSTER_SCOPE, key: IMAGE_RETENTION_SETTING }))?.value;
-  if (value === "on" || value === "off") return value;
-  return cluster?.predatesImageRetention ? "undecided" : "on";
+/** Whether old versions are removed under a value of the setting. */
+export function removesImageVersions(state: State, value: SettingValue | undefined): boolean {
+  return value === "on" || (value !== "off" && !keepsImageVersions(state));
+}
+
+export function hasImageRetention(state: State): boolean {
+  const setting = state.settings.get(settingId({ scope: CLUSTER_SCOPE, key: IMAGE_RETENTION_SETTING }));
+  return removesImageVersions(state, setting?.value);
 }
 
 /**

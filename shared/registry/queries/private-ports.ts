@@ -1,6 +1,5 @@
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { groupNodeOf } from "./scaling-groups.ts";
 
 /**
@@ -20,5 +19,5 @@ export function isNewWorkload(state: Readonly<RegistryState>, instance: Instance
 
 /** Whether the cluster had rules level 6 when a workload was created. Defaults of that level reach no older one. */
 export function isCreatedAtLevelSix(state: Readonly<RegistryState>, createdAt: number): boolean {
-  return state.level >= SINCE.privatePorts && createdAt > (state.cluster?.openPortsUntil ?? -1);
+  return createdAt > (state.cluster?.openPortsUntil ?? -1);
 }

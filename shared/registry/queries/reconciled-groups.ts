@@ -11,7 +11,6 @@ import { deterministicId, groupNodeOf, nodesOfCluster } from "./scaling-groups.t
 import type { JobStep } from "#shared/registry/records/job.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** A scaling group that the leader reconciles with its desired state. Other groups change only by Senlin's actions. */
 export type ReconciledGroup = ScalingGroup & { readonly desiredState: DesiredState };
@@ -21,11 +20,8 @@ export function isReconciled(cluster: ScalingGroup | undefined): cluster is Reco
 }
 
 /** Whether a change of this group, or the creation of a new one, is left to the reconciler. */
-export function isReconcilable(
-  { level }: Pick<RegistryState, "level">,
-  cluster: ScalingGroup | undefined,
-): boolean {
-  return cluster === undefined ? level >= SINCE.reconciledGroups : isReconciled(cluster);
+export function isReconcilable(cluster: ScalingGroup | undefined): boolean {
+  return cluster === undefined || isReconciled(cluster);
 }
 
 export function isInReconciledGroup(state: Readonly<RegistryState>, instance: string): boolean {
@@ -94,16 +90,6 @@ export function unusedSpecsOf(state: Readonly<RegistryState>, group: string) {
 export function ownsProfile({ profiles }: Pick<RegistryState, "profiles">, cluster: ScalingGroup): boolean {
   const profile = profiles.get(cluster.profile);
   return profile !== undefined && profile.id === ownedId(cluster.id, profile);
-}
-
-/** Whether the native API made this group before `SINCE.reconciledGroups`, and the reconciler would leave its size alone. */
-export function isAdoptable(state: Readonly<RegistryState>, cluster: ScalingGroup): boolean {
-  if (state.level < SINCE.reconciledGroups || isReconciled(cluster) || cluster.isScripted) return false;
-  if (cluster.action !== null || !ownsProfile(state, cluster)) return false;
-  const nodes = nodesOfCluster(state, cluster.id);
-  const hasItsSize =
-    state.level < SINCE.groupBehavior ? nodes.length <= cluster.desired : nodes.length === cluster.desired;
-  return hasItsSize && nodes.every(({ work }) => work === null);
 }
 
 /** The order with which a job waits until scaling groups have carried out, or given up, what its action asked for. */

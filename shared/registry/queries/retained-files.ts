@@ -1,6 +1,5 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { isReplaced } from "./scaling-groups.ts";
 
 /**
@@ -10,7 +9,7 @@ import { isReplaced } from "./scaling-groups.ts";
 export function retainsFiles(state: Readonly<RegistryState>, instance: Instance): boolean {
   if (instance.retainsFiles === true || isReplaced(state, instance)) return true;
   const id = instance.metadata["elastic_node"];
-  if (id === undefined || state.level < SINCE.retainedFiles) return false;
+  if (id === undefined) return false;
   const node = state.groupNodes.get(id);
   // A group forgets a node at once if its host is down.
   if (node === undefined) return instance.deleting === true;

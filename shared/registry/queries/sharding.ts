@@ -1,13 +1,12 @@
-import { byText } from "#shared/lib/canonical-json.ts";
 import { traitsOf } from "#shared/model/engine-kinds.ts";
 import type { ShardingRole } from "#shared/model/sharding.ts";
 import type { Configuration } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { appliedConfiguration } from "./database-config.ts";
 import { enginesByUuid } from "./database-nodes.ts";
 import { isManaged } from "./managed-replica-sets.ts";
+import { isImplicitShard } from "#shared/registry/level-6/readers.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -22,8 +21,7 @@ export function supportsSharding(
 /** A replica set's role while sharding is on. By default, one that was assembled by hand is a shard. */
 export function shardingRoleOf(state: State, set: ReplicaSet, engines = enginesByUuid(state)): ShardingRole {
   if (!supportsSharding(set, engines)) return "none";
-  const isImplicit = state.level < SINCE.shardingRoles || state.cluster?.implicitShards?.includes(set.uuid);
-  return set.sharding ?? (!isManaged(set) || isImplicit ? "shard" : "none");
+  return set.sharding ?? (!isManaged(set) || isImplicitShard(state, set.uuid) ? "shard" : "none");
 }
 
 /** Returns a configuration's shards: none while sharding is off. */
@@ -47,12 +45,4 @@ export function routersOf({
 
 export function weightOf({ weight = 1 }: Pick<ReplicaSet, "weight">): number {
   return weight;
-}
-
-/** The managed replica sets that are shards without having asked, which they stay when the rules level rises. */
-export function implicitShardsOf(state: State): string[] {
-  return shardsOf(state)
-    .filter(isManaged)
-    .map(({ uuid }) => uuid)
-    .toSorted(byText);
 }

@@ -29,9 +29,8 @@ export function groupStopTimeoutOf(
   const { properties } = profiles.get(group?.profile ?? "")?.spec ?? {};
   // A profile may hold a number as text.
   const stated = isRecord(properties) ? Number(properties["stop_timeout_s"]) : 0;
-  const { stopsWithinDrain, update } = group?.desiredState ?? {};
   // A drain timeout of 0 skips the wait for requests. It does not ask for a kill without warning.
-  return stated || own || (stopsWithinDrain && update?.drain_timeout_s) || undefined;
+  return stated || own || group?.desiredState?.update.drain_timeout_s || undefined;
 }
 
 /** Returns the time for a stop that no request has given its own, such as that of a move. */

@@ -61,11 +61,11 @@ export const ClusterInfo = Type.Object({
   /** The cluster's incarnation: 1, raised by each recovery. Agents of an earlier one are no longer members. */
   incarnation: Count,
   recoveredAt: Type.Union([Timestamp, Type.Null()]),
-  /** Set by a recovery since 0.6, at any rules level: older agents keep the field, and no reducer of theirs reads it. */
+  /** Set by a recovery. */
   ancestry: Type.Optional(Ancestry),
   /** Set by a recovery as a rehearsal. `started` has the IDs of the instances and scaling groups that may run. */
   rehearsal: Type.Optional(Type.Object({ started: Type.Array(Id) })),
-  /** When the cluster record was last changed; absent before rules level 3. */
+  /** When the cluster record was last changed, if that is known. */
   changedAt: Type.Optional(Timestamp),
   policy: ClusterPolicy,
   /** The cluster's license text. Empty if there is none. */
@@ -90,12 +90,8 @@ export const ClusterInfo = Type.Object({
   ),
   /** UUIDs of the replica sets that `keepsDirectWrites`. They are not in the topology, so that no rollback changes them. */
   directWriteSets: Type.Optional(Type.Array(Id)),
-  /** See `implicitShardsOf`. */
-  implicitShards: Type.Optional(Type.Array(Id)),
   /** When the cluster reached `SINCE.privatePorts`, if it had instances or scaling groups then. */
   openPortsUntil: Type.Optional(Timestamp),
-  /** Set if the cluster was upgraded to `SINCE.imageRetention`; see `imageRetentionOf`. */
-  predatesImageRetention: Type.Optional(Type.Literal(true)),
   /** Present once vshard's buckets exist or are being created. `pending` lists those not yet confirmed. */
   bucketBootstrap: Type.Optional(Type.Object({ pending: Type.Array(InitialBuckets) })),
 });

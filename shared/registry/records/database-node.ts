@@ -25,7 +25,7 @@ export const RegisteredNode = Type.Object({
   uri: Id,
   user: Type.Optional(Login),
   replUser: Type.Optional(Login),
-  /** Further logins and replaced passwords: see shared/databases/logins.ts. Since rules level 4. */
+  /** Further logins and replaced passwords: see shared/databases/logins.ts. */
   extraLogins: Type.Optional(Login),
   cfg: Type.Record(Type.String(), Type.Unknown()),
   hostname: Id,

@@ -12,14 +12,8 @@ export const RestartPolicy = Type.Enum(["always", "on-failure"], {
 });
 export type RestartPolicy = Static<typeof RestartPolicy>;
 
-/** The fields of a scaling group that say what it does without being asked. */
-export const BEHAVIOR_FIELDS = ["exclusive", "restart", "auto_replace"] as const;
-export const BehaviorField = Type.Enum(BEHAVIOR_FIELDS);
-export type BehaviorField = Static<typeof BehaviorField>;
-
 export const WhenAllUnhealthy = Type.Enum(["wait", "replace"], {
-  description:
-    "What is done if all instances fail their health check at once. Default: wait for a new group.",
+  description: "What is done if all instances fail their health check at once. Default: wait.",
 });
 export type WhenAllUnhealthy = Static<typeof WhenAllUnhealthy>;
 
@@ -89,23 +83,11 @@ export const DesiredState = Type.Object({
   health: Release.properties.health,
   since: Release.properties.since,
   update: UpdateSettings,
-  /** Set if the group got its first disks at level 6 or later, having been created without. */
-  hasNewDisks: Type.Optional(Type.Literal(true)),
-  /**
-   * Set once the group was given a `drain_timeout_s` at level 6 or later, which then is the default of its
-   * `stop_timeout_s`. An older group keeps its former default until that value changes.
-   */
-  stopsWithinDrain: Type.Optional(Type.Literal(true)),
   /** These three are set if the group asks for other behavior than the default. Read them with `behaviorOf`. */
   isExclusive: Type.Optional(Type.Literal(true)),
   restart: Type.Optional(Type.Literal("on-failure")),
   autoReplace: Type.Optional(Type.Literal(false)),
-  /**
-   * Set for a group that was adopted at `SINCE.groupBehavior` or later: the fields that no spec has named since, and that
-   * keep their values of 0.4.0. Even if none is left, such a group surges by default only behind a load balancer.
-   */
-  inherited: Type.Optional(Type.Array(BehaviorField)),
-  /** Absent for a group from before `SINCE.groupBehavior`, which replaces, until a spec names the field. */
+  /** Absent means `wait`. */
   whenAllUnhealthy: Type.Optional(WhenAllUnhealthy),
   https: Type.Optional(Https),
   /** The last release that all instances ran while healthy; null if there has been none. */

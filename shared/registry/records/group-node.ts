@@ -47,7 +47,7 @@ export const GroupNode = Type.Object({
   due: Type.Optional(NodeDue),
   /** The job's action that waits to move the node's instance, and the destination. */
   move: Type.Optional(Type.Object({ action: Id, to: Id })),
-  /** The other host that prepares the image of the node's next instance, while this one still runs. Since level 6. */
+  /** The other host that prepares the image of the node's next instance, while this one still runs. */
   preparesOn: Type.Optional(Id),
   /** Set if the node was created to stand in for one that moves. */
   isSpare: Type.Optional(Type.Literal(true)),

@@ -12,9 +12,9 @@ export const ImageVersion = Type.Object({
   definition: ImageDefinition,
   by: Id,
   createdAt: Timestamp,
-  /** Set if a manifest added the version, so that `expiredImageVersions` may select it. Since level 6. */
+  /** Set if a manifest added the version, so that `expiredImageVersions` may select it. */
   expires: Type.Optional(Type.Literal(true)),
-  /** The uid of the deployer that added the version. Since level 6. */
+  /** The uid of the deployer that added the version. */
   deployer: Type.Optional(Count),
 });
 export type ImageVersion = Readonly<Static<typeof ImageVersion>>;

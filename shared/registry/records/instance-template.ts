@@ -1,6 +1,5 @@
 import { Type, type Static } from "typebox";
 
-import { isRecord } from "#shared/lib/json.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { DiskFormat } from "#shared/model/instance-reports.ts";
 import {
@@ -9,17 +8,10 @@ import {
   INSTANCE_NICS_MAX,
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
-import { levelGatedValues, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
-import {
-  INSTANCE_FIELDS,
-  INSTANCE_OPTIONS,
-  GatedInstanceKind,
-  InstanceNic,
-  OPTION_LEVELS,
-} from "./instance.ts";
+import { INSTANCE_FIELDS, INSTANCE_OPTIONS, InstanceNic } from "./instance.ts";
 import { Tags } from "./shared-field-schemas.ts";
 import { byMountPath } from "#shared/model/container-mounts.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
+import { InstanceKind } from "#shared/model/instance-reports.ts";
 
 const Text = Type.String({ minLength: 1, maxLength: INSTANCE_TEXT_CHARS_MAX });
 const { env, ...options } = INSTANCE_OPTIONS;
@@ -64,45 +56,17 @@ export const TEMPLATE_SETTING_NAMES = Object.keys(TemplateSettings.properties) a
 
 /** Template for the instances of group nodes; see `Instance` for the fields. A NIC names its network by UUID. */
 export const NodeTemplate = Type.Object({
-  kind: GatedInstanceKind,
+  kind: InstanceKind,
   system: INSTANCE_FIELDS.system,
   memory: INSTANCE_FIELDS.memory,
   vcpus: INSTANCE_FIELDS.vcpus,
   params: INSTANCE_FIELDS.params,
-  /** Since level 4: no profile has variables before. */
   env,
   /** Sizes of a group node's disks, in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }), {
     maxItems: INSTANCE_DISKS_MAX,
   }),
-  disk_template: valuesSince(
-    { plain: SINCE.fullTemplates },
-    Type.Enum(["diskless", "file", "sharedfile", "plain"]),
-  ),
+  disk_template: Type.Enum(["diskless", "file", "sharedfile", "plain"]),
   ...TemplateSettings.properties,
 });
 export type NodeTemplate = Readonly<Static<typeof NodeTemplate>>;
-
-/** Returns the rules level from which a template's setting takes effect. Older agents drop it silently. */
-export function levelOfSetting(name: string): number {
-  return Math.max(SINCE.fullTemplates, OPTION_LEVELS.get(name) ?? 0);
-}
-
-const BASIC_PROPERTIES = new Set(["system", "memory", "vcpus", "disks", "params", "env"]);
-
-/** Returns what older agents cannot read in a profile's spec, with the rules levels that introduced it. */
-export function laterPropertiesOf(spec: {
-  readonly type?: unknown;
-  readonly properties?: unknown;
-}): readonly (readonly [what: string, level: number])[] {
-  const { type, properties } = spec;
-  if (type !== "muster.instance" || !isRecord(properties)) return [];
-  const later = Object.keys(properties).filter((name) => !BASIC_PROPERTIES.has(name));
-  return [
-    ...later.map((name) => [name, levelOfSetting(name)] as const),
-    // A profile may hold a number as text.
-    ...levelGatedValues(INSTANCE_FIELDS.vcpus, Number(properties["vcpus"] ?? 1)),
-    ...levelGatedValues(options.container_port, properties["container_port"]),
-    ...levelGatedValues(env, properties["env"]),
-  ];
-}

@@ -13,7 +13,6 @@ import {
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
-import { longerSince, relaxedSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { Nullable } from "#shared/model/nullable.ts";
@@ -26,31 +25,22 @@ import {
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
 import { Vcpus } from "#shared/model/vcpus.ts";
-import { newSince } from "#shared/registry/reducers/level-gated-fields.ts";
-import { ContainerPort, SinglePort, Uses } from "#shared/model/container-network.ts";
+import { ContainerPort, Uses } from "#shared/model/container-network.ts";
 import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
 const Mib = Type.Integer({ minimum: 0, maximum: INSTANCE_MIB_MAX });
 const Text = Type.String({ maxLength: INSTANCE_TEXT_CHARS_MAX });
 
-const InstanceDisk = relaxedSince(
-  {
-    level: SINCE.containerFields,
-    what: "a volume",
-    before: Type.Object({ mount: Type.Optional(Type.Never()) }),
-  },
-  Type.Object({
-    uuid: Uuid,
-    name: Nullable(Text),
-    size: Mib,
-    /** Makes the disk a container's volume; see shared/registry/queries/instance-volumes.ts. */
-    mount: Type.Optional(MountPath),
-  }),
-);
+const InstanceDisk = Type.Object({
+  uuid: Uuid,
+  name: Nullable(Text),
+  size: Mib,
+  /** Makes the disk a container's volume; see shared/registry/queries/instance-volumes.ts. */
+  mount: Type.Optional(MountPath),
+});
 
 /** A NIC as requested; null fields were not specified. */
 export const InstanceNic = Type.Object({
@@ -81,37 +71,16 @@ export const INSTANCE_FIELDS = {
   system: Type.String({ pattern: "^[\\w.+-]{1,64}$" }),
   /** The instance's memory range. Placement and the memory limit use `max`. */
   memory: Type.Object({ min: Mib, max: Mib }),
-  vcpus: relaxedSince(
-    { level: SINCE.fractionalVcpus, what: "a fraction of a vCPU", before: Type.Integer({ minimum: 1 }) },
-    Vcpus,
-  ),
+  vcpus: Vcpus,
   /** The instance's disk I/O load, as a number of physical disks. */
   spindles: Type.Integer({ minimum: 0, maximum: 65_536 }),
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
   /** Parameters passed to the instance's image at creation and at start. */
-  params: stringMapOf(longerSince(3, INSTANCE_PARAM_CHARS_MAX, LongText)),
+  params: stringMapOf(LongText),
   /** Annotations on the instance, set by its owner or by other cluster components. */
   metadata: InstanceTexts,
 };
-
-const FIELD_OF_REFERENCE = {
-  level: SINCE.containerNames,
-  what: "a variable with a field",
-  before: Type.Never(),
-};
-const GatedEnvironment = relaxedSince(
-  {
-    level: 5,
-    what: "a variable with the prefix MUSTER_, INSTANCE_, DISK_ or NIC_",
-    before: Type.Object({}, { propertyNames: { pattern: "^(?!(?:MUSTER|INSTANCE|DISK|NIC)_)" } }),
-  },
-  environmentWith(
-    relaxedSince({ level: SINCE.addresses, what: "an address", before: Type.Never() }, AddressReference),
-    relaxedSince(FIELD_OF_REFERENCE, DatabaseField),
-    relaxedSince(FIELD_OF_REFERENCE, AddressField),
-  ),
-);
 
 export const COMMAND_WORDS_MAX = 64;
 export const CommandWord = Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" });
@@ -126,57 +95,29 @@ const ContainerUser = Type.String({ pattern: String.raw`^\w[\w.$-]{0,63}(?::\w[\
 const StopTimeout = Type.Integer({ minimum: 1, maximum: INSTANCE_GRACE_S_MAX });
 
 /**
- * The optional fields that have the same name and form in specs, commands, templates and records, with the rules levels
- * that introduced them. An empty value means that the option is not set. Each needs a row in `FIELD_TRAITS`.
+ * The optional fields that have the same name and form in specs, commands, templates and records.
+ * An empty value means that the option is not set. Each needs a row in `FIELD_TRAITS`.
  */
 const OPTIONS = {
-  command: {
-    since: 5,
-    schema: commandLine("Replaces the command of a program or container whose image is in the registry."),
-  },
-  entrypoint: {
-    since: SINCE.processFields,
-    schema: orUnset(commandLine("One empty word means none."), "Replaces an image's ENTRYPOINT and CMD."),
-  },
-  user: {
-    since: SINCE.processFields,
-    schema: orUnset(ContainerUser, "Replaces an image's USER."),
-  },
-  stop_timeout_s: {
-    since: SINCE.processFields,
-    schema: orUnset(StopTimeout, "How long an instance may take to stop before it is killed."),
-  },
-  before_release: {
-    since: SINCE.beforeRelease,
-    schema: commandLine(
-      "A command, such as a migration, that must succeed once before a new release starts.",
-    ),
-  },
-  container_port: {
-    since: SINCE.containerFields,
-    schema: relaxedSince(
-      { level: SINCE.containerNames, what: "a list of container ports", before: SinglePort },
-      ContainerPort,
-    ),
-  },
-  uses: { since: SINCE.containerNames, schema: Uses },
-  files: { since: SINCE.containerFields, schema: ContainerFiles },
-  env: { since: SINCE.secrets, schema: GatedEnvironment },
-  hvparams: { since: 3, schema: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }) },
+  command: commandLine("Replaces the command of a program or container whose image is in the registry."),
+  entrypoint: orUnset(commandLine("One empty word means none."), "Replaces an image's ENTRYPOINT and CMD."),
+  user: orUnset(ContainerUser, "Replaces an image's USER."),
+  stop_timeout_s: orUnset(StopTimeout, "How long an instance may take to stop before it is killed."),
+  before_release: commandLine(
+    "A command, such as a migration, that must succeed once before a new release starts.",
+  ),
+  container_port: ContainerPort,
+  uses: Uses,
+  files: ContainerFiles,
+  env: environmentWith(AddressReference, DatabaseField, AddressField),
+  hvparams: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }),
 };
 type OptionName = keyof typeof OPTIONS;
-type OptionSchemas = { [N in OptionName]: TOptional<(typeof OPTIONS)[N]["schema"]> };
+type OptionSchemas = { [N in OptionName]: TOptional<(typeof OPTIONS)[N]> };
 
 export const OPTION_NAMES = Object.keys(OPTIONS) as readonly OptionName[];
-export const OPTION_LEVELS: ReadonlyMap<string, number> = new Map(
-  OPTION_NAMES.map((name) => [name, OPTIONS[name].since]),
-);
 export const INSTANCE_OPTIONS = Object.fromEntries(
-  OPTION_NAMES.map((name) => [name, Type.Optional(OPTIONS[name].schema)]),
-) as OptionSchemas;
-/** The options as fields of a command. */
-export const GATED_OPTIONS = Object.fromEntries(
-  OPTION_NAMES.map((name) => [name, newSince(OPTIONS[name].since, Type.Optional(OPTIONS[name].schema))]),
+  OPTION_NAMES.map((name) => [name, Type.Optional(OPTIONS[name])]),
 ) as OptionSchemas;
 
 /** The value of each option that is not set. */
@@ -191,9 +132,6 @@ export function optionsOf(values: InstanceOptions): InstanceOptions {
     OPTION_NAMES.filter((name) => isSet(values[name])),
   );
 }
-
-export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
-export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
 export const CpuModel = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
 
@@ -230,7 +168,7 @@ export const Instance = Type.Object({
   /** Format of all the instance's disks; immutable. Absent means raw. */
   diskFormat: Type.Optional(DiskFormat),
   ...INSTANCE_OPTIONS,
-  /** Only a standalone instance has these two; a scaling group keeps its own. Since level 6. */
+  /** Only a standalone instance has these two; a scaling group keeps its own. */
   health: Type.Optional(Health),
   https: Type.Optional(Https),
   /** The CPU model that was chosen for a new VM. The hypervisor parameter `cpu_type` overrides it. */
@@ -259,7 +197,7 @@ export const Instance = Type.Object({
   made: Type.Boolean(),
   /** Set during deletion: the host removes the instance's data, then this record. */
   deleting: Type.Optional(Type.Literal(true)),
-  /** Set during a deletion that a manifest asked for; see `retainsFiles`. Since level 6. */
+  /** Set during a deletion that a manifest asked for; see `retainsFiles`. */
   retainsFiles: Type.Optional(Type.Literal(true)),
   /** Peer ID of the only host that may run the instance, while it holds the lease; null if none may. */
   host: Host,
@@ -273,14 +211,14 @@ export const Instance = Type.Object({
   term: Count,
   /**
    * Log index since which the host may run the instance without a lease; see `needsFence`. Meanwhile, only that host can
-   * release it. Since level 5.
+   * release it.
    */
   unfencedAt: Type.Optional(Count),
   /** The host whose disks are being copied to `host`, which then starts the instance; null if none. */
   source: Host,
   /** The live migration in progress: its target host and starting log index. */
   migration: Type.Optional(Type.Object({ to: Id, index: Count })),
-  /** The host that prepares the instance's image for a move, and keeps capacity for it meanwhile. Since level 6. */
+  /** The host that prepares the instance's image for a move, and keeps capacity for it meanwhile. */
   reservedOn: Type.Optional(Id),
   /** Index of the live migration that moved the instance to `host`; the guest received by it may run. */
   cameBy: Type.Optional(Count),

@@ -8,9 +8,7 @@ import {
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Peer } from "./shared-field-schemas.ts";
-import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** An error stored in a job; its details (`facts`) are not validated. */
 const RefusalRecord = Type.Unsafe<Refusal>(
@@ -55,7 +53,7 @@ const TimeoutMs = Type.Integer({ minimum: 1, maximum: JOB_STEP_MS_MAX });
 
 /** Marks a step that is skipped unless an earlier step of its operation fails: see `abort` in shared/registry/reducers/job-step-execution.ts. */
 const Rollback = {
-  only: Type.Optional(valuesSince({ rollback: SINCE.rollbackSteps }, Type.Enum(["rollback"]))),
+  only: Type.Optional(Type.Enum(["rollback"])),
 };
 
 /** A job step whose registry commands are applied atomically. */

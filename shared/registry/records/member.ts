@@ -2,11 +2,9 @@ import { Type, type Static } from "typebox";
 
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { Address, Timestamp, Count, Peer, Uuid } from "./shared-field-schemas.ts";
 import { Provenance } from "./creator-chain.ts";
 import { HostParameterOverrides } from "./instance-policy.ts";
-import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 
 /** The details that a host reports when it joins; the cluster adds the uid. */
 export const NewMember = Type.Object({
@@ -51,7 +49,7 @@ export const DeclaredEngine = Type.Object({
   uuid: Uuid,
   /** The database's name, unique on its host. */
   name: Type.String({ minLength: 1, maxLength: 63 }),
-  engine: valuesSince({ postgres: SINCE.postgres }, Type.Enum([...EngineKind.enum])),
+  engine: Type.Enum([...EngineKind.enum]),
 });
 export type DeclaredEngine = Readonly<Static<typeof DeclaredEngine>>;
 
@@ -100,10 +98,10 @@ export const Member = Type.Object({
 export type Member = Readonly<Static<typeof Member>>;
 
 /** Returns the fields, such as administrator settings, that a host inherits from the member it replaces. */
-export function inheritedMemberFields(predecessor: Member | undefined, level: number): Partial<Member> {
+export function inheritedMemberFields(predecessor: Member | undefined): Partial<Member> {
   const { group, tags, candidacy, hostParameters, engines } = predecessor ?? {};
   return {
-    ...(engines === undefined || level < SINCE.inheritedEngines ? {} : { engines }),
+    ...(engines === undefined ? {} : { engines }),
     ...(group === undefined ? {} : { group }),
     ...(tags === undefined ? {} : { tags }),
     ...(candidacy === undefined ? {} : { candidacy }),
@@ -115,9 +113,9 @@ export function inheritedMemberFields(predecessor: Member | undefined, level: nu
 export function addressChangeOf(
   predecessor: Member | undefined,
   addr: string,
-  { level, index }: { readonly level: number; readonly index: number },
+  index: number,
 ): Pick<Member, "addrIndex"> {
-  if (predecessor === undefined || level < SINCE.addressChanges) return {};
+  if (predecessor === undefined) return {};
   const addrIndex = predecessor.addr === addr ? predecessor.addrIndex : index;
   return addrIndex === undefined ? {} : { addrIndex };
 }

@@ -28,7 +28,7 @@ export const Binding = Type.Object({
   lastOp: Nullable(Timestamp),
   /** The load balancer's address, for a load balancing policy. */
   address: Type.Optional(Address),
-  /** Set if hosts without `balancer_listen` run the load balancer too. Older ones lack it, so an upgrade opens no port. */
+  /** Set if hosts without `balancer_listen` run the load balancer too. */
   usesDefaultHosts: Type.Optional(Type.Literal(true)),
 });
 export type Binding = Readonly<Static<typeof Binding>>;
@@ -63,14 +63,12 @@ export const ScalingGroup = Type.Object({
   working: Count,
   /** Number of nodes whose removal by the current action awaits a deletion hook (see `Departure`). */
   waiting: Count,
-  /** Number of leaving nodes that may still have requests. Since level 5. */
+  /** Number of leaving nodes that may still have requests. */
   draining: Type.Optional(Count),
-  /** Whether a node that stood in for a move has yet to be removed. Since level 5. */
+  /** Whether a node that stood in for a move has yet to be removed. */
   hasSpares: Type.Optional(Type.Boolean()),
-  /** Set for a native scaling group from rules level 5 on. */
+  /** Set for a native scaling group. */
   desiredState: Type.Optional(DesiredState),
-  /** Set for a cluster from the Senlin API whose profile the native API has replaced. It is never reconciled. */
-  isScripted: Type.Optional(Type.Literal(true)),
   by: Id,
   initAt: Timestamp,
   /** When the scaling group first became active. */

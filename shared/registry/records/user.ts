@@ -25,7 +25,7 @@ export const User = Type.Object({
   /** Login name; Redis Enterprise calls it `email`. */
   name: Id,
   role: UserRole,
-  /** Set for a deployer, in the form of `storedScopeOf`. Since level 6. */
+  /** Set for a deployer, in the form of `storedScopeOf`. */
   deploys: Type.Optional(DeployScope),
   verifier: PasswordVerifier,
   createdAt: Timestamp,

@@ -1,11 +1,10 @@
 import { Type } from "typebox";
 
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { Authority, type ClusterInfo } from "#shared/registry/records/cluster.ts";
 import { Timestamp } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { done, refuse, recordSet, type Refused } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 
 // A renewal with an overlap has three steps: `prepare` adds the next CA to the trusted ones, `switch` makes it the
 // issuer, and `retire` ends the trust in the former one.
@@ -18,8 +17,7 @@ const ExpectedKey = Type.Union([Key, Type.Null()]);
  * may create one concurrently. Once set, `forAll` carries over to later CAs. Another certificate ends any overlap:
  * a thief of one CA's key has the others too.
  */
-const set = ruleSince(
-  3,
+const set = rule(
   { ...Authority.properties, instead_of: Type.Optional(ExpectedKey) },
   (state, { certificate, key, forAll, instead_of: former }) => {
     const { cluster } = state;
@@ -36,8 +34,7 @@ const set = ruleSince(
 );
 
 /** Sets the next CA. `instead_of` is null, or the `key` of the pending one whose key is re-encrypted. */
-const prepare = ruleSince(
-  SINCE.authorityOverlap,
+const prepare = rule(
   { certificate: Chain, key: Key, instead_of: ExpectedKey },
   (state, { certificate, key, instead_of: expected }, { at }) => {
     const { cluster } = state;
@@ -55,24 +52,19 @@ const prepare = ruleSince(
 );
 
 /** Makes the next CA the issuer. `certificate` is the one that the submitter has checked. */
-const switchOver = ruleSince(
-  SINCE.authorityOverlap,
-  { certificate: Chain },
-  (state, { certificate }, { at }) => {
-    if (state.cluster?.authority === undefined) return refuse("not_found", { what: "the cluster CA" });
-    const { authority } = state.cluster;
-    const { nextAuthority: next, ...cluster } = state.cluster;
-    if (next?.certificate !== certificate)
-      return refusal("switch to the next CA", "it has changed meanwhile");
-    return store(state, {
-      ...cluster,
-      authority: { ...authority, certificate, key: next.key },
-      formerAuthority: { certificate: authority.certificate, replacedAt: at },
-    });
-  },
-);
+const switchOver = rule({ certificate: Chain }, (state, { certificate }, { at }) => {
+  if (state.cluster?.authority === undefined) return refuse("not_found", { what: "the cluster CA" });
+  const { authority } = state.cluster;
+  const { nextAuthority: next, ...cluster } = state.cluster;
+  if (next?.certificate !== certificate) return refusal("switch to the next CA", "it has changed meanwhile");
+  return store(state, {
+    ...cluster,
+    authority: { ...authority, certificate, key: next.key },
+    formerAuthority: { certificate: authority.certificate, replacedAt: at },
+  });
+});
 
-const cancel = ruleSince(SINCE.authorityOverlap, {}, (state) => {
+const cancel = rule({}, (state) => {
   if (state.cluster?.nextAuthority === undefined)
     return refusal("cancel the renewal of the CA", "none is pending");
   const { nextAuthority: _next, ...cluster } = state.cluster;
@@ -80,7 +72,7 @@ const cancel = ruleSince(SINCE.authorityOverlap, {}, (state) => {
 });
 
 /** Forgets the former CA, if it is still the one that was replaced at `replaced_at`. */
-const retire = ruleSince(SINCE.authorityOverlap, { replaced_at: Timestamp }, (state, { replaced_at }) => {
+const retire = rule({ replaced_at: Timestamp }, (state, { replaced_at }) => {
   if (state.cluster?.formerAuthority?.replacedAt !== replaced_at)
     return refusal("retire the former CA", "it has changed meanwhile");
   const { formerAuthority: _former, ...cluster } = state.cluster;

@@ -29,14 +29,16 @@ import { NewMember, pickMemberFields } from "#shared/registry/records/member.ts"
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
 import { done, refuse, recordSet } from "./result-types.ts";
 import { rule } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 const DnsSuffixes = Type.Array(DnsSuffix, { maxItems: DNS_SUFFIXES_MAX });
 /** License text; empty if there is none. */
 const License = Type.String({ maxLength: LICENSE_CHARS_MAX });
 
 const NewCluster = {
+  /** The rules level at which the cluster starts; see `foundingLevelOf`. */
+  level: Type.Integer({ minimum: SUPPORTED_LEVEL }),
   cluster_id: Uuid,
   name: Type.String({ minLength: 1, maxLength: 64 }),
   member: NewMember,
@@ -59,16 +61,13 @@ const Configuration = {
   /** CAs in PEM whose client certificates authenticate an administrator for a join; empty for none. */
   trusted_ca: Type.Optional(Type.String({ maxLength: CERTIFICATE_CHARS_MAX })),
   /** Whether a replica is promoted automatically when its primary is lost. */
-  automatic_failover: newSince(2, Type.Optional(Type.Boolean())),
-  copy_after_ms: newSince(3, Type.Optional(Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 }))),
+  automatic_failover: Type.Optional(Type.Boolean()),
+  copy_after_ms: Type.Optional(Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 })),
   /** Minimum length of new passwords; enforced by the agent that hashes them. */
-  password_min_length: newSince(
-    2,
-    Type.Optional(Type.Integer({ minimum: 1, maximum: PASSWORD_MIN_LENGTH_MAX })),
-  ),
+  password_min_length: Type.Optional(Type.Integer({ minimum: 1, maximum: PASSWORD_MIN_LENGTH_MAX })),
   /** `instance_policy` and `host_parameters` replace all existing overrides; an empty object clears them. */
-  instance_policy: newSince(2, Type.Optional(InstancePolicyOverrides)),
-  host_parameters: newSince(2, Type.Optional(HostParameterOverrides)),
+  instance_policy: Type.Optional(InstancePolicyOverrides),
+  host_parameters: Type.Optional(HostParameterOverrides),
 };
 
 /**

@@ -1,6 +1,5 @@
 import { Type } from "typebox";
 
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { NODES_MAX, REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import {
@@ -21,8 +20,7 @@ import { draftAfter, storeDraft, type AppliedChange, type DraftChange } from "./
 import { addVersion, checkApplicable } from "./database-config.ts";
 import { canonicalCfg, CFG_TOO_LARGE } from "./database-node.ts";
 import { DatabasePatch, patchNode } from "./database-patch.ts";
-import { ruleSince } from "./define-command.ts";
-import { removeSet } from "./legacy/replica-set-transaction.ts";
+import { rule } from "./define-command.ts";
 import { checkSettings, endDirectWrites, invalidSet, withSettings } from "./replica-set.ts";
 import { done, refuse, type EmptyResult, type Outcome, type Refused } from "./result-types.ts";
 import { zonesById } from "#shared/registry/queries/staged-configuration.ts";
@@ -30,29 +28,23 @@ import { zonesById } from "#shared/registry/queries/staged-configuration.ts";
 // Muster's own changes of a database. Each publishes a version that differs from the applied one only in that change, and
 // copies the change into the orchestrator's draft. A set that was never applied is published as it is drafted.
 
-const change = ruleSince(SINCE.databaseChanges, DatabasePatch.properties, (state, patch, { at }) =>
-  changeDatabase(state, patch, at),
-);
+const change = rule(DatabasePatch.properties, (state, patch, { at }) => changeDatabase(state, patch, at));
 
 /** Requests a primary, and enables it. Unlike `database.change`, it has no secrets, and so may be a job's step. */
-const promote = ruleSince(
-  SINCE.databaseChanges,
-  { uuid: Uuid, node: Uuid },
-  (state, { uuid, node }, { at }) => changeDatabase(state, { uuid }, at, node),
+const promote = rule({ uuid: Uuid, node: Uuid }, (state, { uuid, node }, { at }) =>
+  changeDatabase(state, { uuid }, at, node),
 );
 
 /**
  * Removes whatever a failed job has registered of a new replica set. Refused once a primary may have acknowledged a write. A set that is created
  * `from_backup` is only a placeholder until the restore is committed, so it can be removed until then; its hosts keep its files.
  */
-const abandon = ruleSince(
-  SINCE.rollbackSteps,
+const abandon = rule(
   { uuid: Uuid, nodes: Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX }), from_backup: Type.Boolean() },
-  (state, { uuid, nodes, from_backup }, entry) => {
+  (state, { uuid, from_backup }, entry) => {
     const { begun, restore } = state.masters.get(uuid) ?? {};
     if ((from_backup ? restore : begun) !== undefined)
       return refuse("change_refused", { what: `abandon ${uuid}`, reason: "it may have acknowledged writes" });
-    if (state.level < SINCE.databaseChanges) return removeSet(state, uuid, nodes, entry);
     return changeDatabase(state, { uuid, replicas: [] }, entry.at);
   },
 );

@@ -29,13 +29,11 @@ import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
 import { Uri } from "./database-node.ts";
-import { ruleSince } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { rule } from "./define-command.ts";
 import { withUids } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { resetBootstrap } from "./sharding.ts";
 import {
   effectiveConfiguration,
@@ -43,7 +41,7 @@ import {
 } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Publishes the staged configuration as the next version, which the databases then apply. */
-const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
+const applyConfig = rule({}, (state, _command, { at }) => {
   const staged = stagedConfiguration(state);
   return checkApplicable(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
 });
@@ -66,8 +64,7 @@ export function checkApplicable(state: RegistryState, desired: Configuration): R
  * Changes the URIs of replicas whose host has another address, both staged and applied. A URI other than `from` stays. So
  * do all other staged changes, and every primary.
  */
-const moveNodes = ruleSince(
-  SINCE.addressChanges,
+const moveNodes = rule(
   { moves: Type.Array(Type.Object({ uuid: Uuid, from: Uri, to: Uri }), { maxItems: ENGINES_PER_HOST_MAX }) },
   (state, { moves }, { at }) => {
     const byUuid = new Map(moves.map((move) => [move.uuid, move]));
@@ -89,49 +86,41 @@ const moveNodes = ruleSince(
 );
 
 /** UUIDs of the managed replica sets that the command may change. If absent, it may change all. */
-const Included = newSince(4, Type.Optional(Type.Array(Uuid, { maxItems: NODES_MAX })));
+const Included = Type.Optional(Type.Array(Uuid, { maxItems: NODES_MAX }));
 
 /** Rolls back to an older version by staging and republishing it. The bucket count stays that of the existing data. */
-const restoreConfig = ruleSince(
-  2,
-  { version: Count, included: Included },
-  (state, { version, included }, { at }) => {
-    const existing = state.configVersions.get(version);
-    if (existing === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
-    const appliedBuckets = appliedConfiguration(state)?.buckets;
-    const target =
-      included === undefined
-        ? existing
-        : preserveManagedSets(existing, effectiveConfiguration(state), included);
-    const preserved = included === undefined ? [] : managedPart(target, included).replicaSets;
-    const conflict = preserved.length === 0 ? null : findConfigConflict(target);
-    if (conflict !== null) {
-      const reason = `that version uses ${conflict}, which a managed database has now`;
-      return refuse("change_refused", { what: `roll back to version ${version}`, reason });
-    }
-    const { zones, weights, nodes, routers } = target;
-    const replicaSets = withUids(state, target.replicaSets);
-    const shardings = existing.shardings.map((sharding) => {
-      const { replaces: _, ...settings } = sharding;
-      return { ...settings, bucketCount: appliedBuckets ?? sharding.bucketCount };
-    });
-    const content = { zones, weights, nodes, replicaSets, routers, shardings };
-    const restored = stage(state, content);
-    const added = addVersion(state, { createdAt: at, restores: version, ...content }, preserved);
-    return done([...restored, ...added.touched], added.value);
-  },
-);
+const restoreConfig = rule({ version: Count, included: Included }, (state, { version, included }, { at }) => {
+  const existing = state.configVersions.get(version);
+  if (existing === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
+  const appliedBuckets = appliedConfiguration(state)?.buckets;
+  const target =
+    included === undefined
+      ? existing
+      : preserveManagedSets(existing, effectiveConfiguration(state), included);
+  const preserved = included === undefined ? [] : managedPart(target, included).replicaSets;
+  const conflict = preserved.length === 0 ? null : findConfigConflict(target);
+  if (conflict !== null) {
+    const reason = `that version uses ${conflict}, which a managed database has now`;
+    return refuse("change_refused", { what: `roll back to version ${version}`, reason });
+  }
+  const { zones, weights, nodes, routers } = target;
+  const replicaSets = withUids(state, target.replicaSets);
+  const shardings = existing.shardings.map((sharding) => {
+    const { replaces: _, ...settings } = sharding;
+    return { ...settings, bucketCount: appliedBuckets ?? sharding.bucketCount };
+  });
+  const content = { zones, weights, nodes, replicaSets, routers, shardings };
+  const restored = stage(state, content);
+  const added = addVersion(state, { createdAt: at, restores: version, ...content }, preserved);
+  return done([...restored, ...added.touched], added.value);
+});
 
 /** Clears the staged configuration and, if `nodes` is set, the node registrations. Zones and weights stay. */
-const cleanConfig = ruleSince(
-  2,
-  { nodes: Type.Boolean(), included: Included },
-  (state, { nodes, included }) => {
-    const staged = stagedConfiguration(state);
-    const empty = { ...staged, replicaSets: [], routers: [], shardings: [], ...(nodes && { nodes: [] }) };
-    return done(stage(state, included === undefined ? empty : preserveManagedSets(empty, staged, included)));
-  },
-);
+const cleanConfig = rule({ nodes: Type.Boolean(), included: Included }, (state, { nodes, included }) => {
+  const staged = stagedConfiguration(state);
+  const empty = { ...staged, replicaSets: [], routers: [], shardings: [], ...(nodes && { nodes: [] }) };
+  return done(stage(state, included === undefined ? empty : preserveManagedSets(empty, staged, included)));
+});
 
 /** Adds a database configuration version, which carries the replica sets in `unaffectedSets` over unchanged. */
 export function addVersion(
@@ -180,7 +169,7 @@ function carryOver(state: RegistryState, replicaset: string, version: number): T
 
 /** Returns the bucket count that vshard storages will use; undefined if there are no storages. */
 function bucketsAfter(state: RegistryState, config: Configuration): number | undefined {
-  const storages = state.level < SINCE.shardingRoles ? config.replicaSets : shardsOf(state, config);
+  const storages = shardsOf(state, config);
   return storages.length === 0 ? undefined : config.shardings[0]?.bucketCount;
 }
 

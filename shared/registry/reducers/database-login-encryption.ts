@@ -5,14 +5,12 @@ import { loginKeyOf } from "#shared/registry/queries/database-login-encryption.t
 import { Count, Id, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Activates a login encryption key. The leader submits this once the members as of index `as_of` have it on disk. */
-const useKey = ruleSince(
-  SINCE.encryptedLogins,
+const useKey = rule(
   { id: Id, instead_of: Type.Union([Id, Type.Null()]), as_of: Count },
   (state, { id, instead_of, as_of }, { index }) => {
     const existing = loginKeyOf(state);
@@ -39,8 +37,7 @@ const EncryptedNode = Type.Object({
 type EncryptedNode = Static<typeof EncryptedNode>;
 
 /** Stores logins re-encrypted with the active key, in registered nodes or in one configuration version. */
-const encryptLogins = ruleSince(
-  SINCE.encryptedLogins,
+const encryptLogins = rule(
   { version: Type.Optional(Count), nodes: Type.Array(EncryptedNode, { maxItems: ENCRYPT_BATCH_NODES_MAX }) },
   (state, { version, nodes }, { index }) => {
     const result =

@@ -7,7 +7,6 @@ import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { done, refuse, recordSet, recordDeleted } from "./result-types.ts";
 import { rule } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
 import { setOfNode } from "#shared/registry/queries/staged-configuration.ts";
 
 type Cfg = RegisteredNode["cfg"];
@@ -18,7 +17,7 @@ const Login = Type.String({ maxLength: LOGIN_CHARS_MAX });
 export const Uri = Type.String({ minLength: 1, maxLength: 512 });
 
 /** Replaces `user` or `repl_user` with a login encrypted by the agent that received the request. */
-const encryptedLogin = () => newSince(2, Type.Optional(EncryptedLogin));
+const encryptedLogin = () => Type.Optional(EncryptedLogin);
 
 const Registration = {
   uuid: Uuid,
@@ -28,7 +27,7 @@ const Registration = {
   repl_user: Type.Optional(Login),
   sealed_user: encryptedLogin(),
   sealed_repl_user: encryptedLogin(),
-  extra_logins: newSince(4, Type.Optional(EncryptedLogin)),
+  extra_logins: Type.Optional(EncryptedLogin),
   cfg: NodeCfg,
 };
 const Update = {

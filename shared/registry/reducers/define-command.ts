@@ -26,22 +26,12 @@ export type Reducer<C, A = ResultValue> = (
 export interface Rule<S extends TObject = TObject, A extends ResultValue = ResultValue> {
   readonly body: S;
   readonly reduce: Reducer<Static<S>, A>;
-  /** The rules level that introduced the command. */
-  readonly since: number;
 }
 
-/** Defines a command available at every rules level. `submit` returns the reducer's result. */
+/** Defines a command. `submit` returns the reducer's result. */
 export function rule<P extends TProperties, A extends ResultValue>(
   properties: P,
   reduce: Reducer<Static<TObject<P>>, A>,
 ): Rule<TObject<P>, A> {
-  return { body: Type.Object(properties), reduce, since: 1 };
-}
-
-export function ruleSince<P extends TProperties, A extends ResultValue>(
-  since: number,
-  properties: P,
-  reduce: Reducer<Static<TObject<P>>, A>,
-): Rule<TObject<P>, A> {
-  return { ...rule(properties, reduce), since };
+  return { body: Type.Object(properties), reduce };
 }

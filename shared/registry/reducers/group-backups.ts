@@ -1,10 +1,8 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import { isSet } from "#shared/model/instance-fields.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { EntryContext } from "./define-command.ts";
 import { putNode, runInstanceCommand } from "./scaling-group-updates.ts";
 import type { Touched } from "./result-types.ts";
@@ -16,16 +14,6 @@ function propertiesOf({ profiles }: RegistryState, id: string): Readonly<Record<
   return isRecord(properties) ? properties : {};
 }
 
-/** Whether a group's instances had no disks under one profile, and have some under the next. */
-export function getsFirstDisks(state: RegistryState, before: string, after: string): boolean {
-  const hasDisks = (id: string): boolean => {
-    const { disks, volumes, system: image } = propertiesOf(state, id);
-    // The properties of other types of profiles do not show their disks.
-    return image === undefined || isSet(disks) || isSet(volumes);
-  };
-  return state.level >= SINCE.volumeBackups && !hasDisks(before) && hasDisks(after);
-}
-
 /**
  * Gives the group's profile to each instance whose own differs only in `backup_interval_h`. A rollout would otherwise
  * replace the instance, and discard the disks that were to be backed up.
@@ -35,7 +23,6 @@ export function changeBackupIntervals(
   { id, profile }: ScalingGroup,
   entry: EntryContext,
 ): readonly Touched[] {
-  if (state.level < SINCE.volumeBackups) return [];
   const { backup_interval_h: hours, ...others } = propertiesOf(state, profile);
   const outdated = nodesOfCluster(state, id).filter((node) => node.profile !== profile);
   return [...Map.groupBy(outdated, (node) => node.profile)].flatMap(([former, nodes]) => {

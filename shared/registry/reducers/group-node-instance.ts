@@ -14,15 +14,10 @@ import {
   type Instance,
   type InstanceNic,
 } from "#shared/registry/records/instance.ts";
-import {
-  levelOfSetting,
-  TEMPLATE_SETTING_NAMES,
-  type NodeTemplate,
-} from "#shared/registry/records/instance-template.ts";
+import { TEMPLATE_SETTING_NAMES, type NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { putFailed, putNode, type NodePlacement } from "./scaling-group-updates.ts";
 import { hasVolumes, volumeDisks, volumeSizesOf } from "#shared/registry/queries/instance-volumes.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
 export function createNodeInstance(
@@ -71,7 +66,7 @@ export function renewNodeInstance(
   const fields = instanceFieldsOf(state, node, { ...template, volumes }, { old, index: entry.index });
   if (typeof fields === "string") return fields;
   const renewed: Instance = {
-    ...(state.level < SINCE.volumeBackups ? old : withBackupInterval(old, fields.backup_interval_h)),
+    ...withBackupInterval(old, fields.backup_interval_h),
     ...pickFields(
       EMPTY_OPTIONS,
       OPTION_NAMES.filter((name) => name in old),
@@ -105,13 +100,12 @@ function instanceFieldsOf(
   renewal?: { readonly old: Instance; readonly index: number },
 ) {
   const { kind, system: image, memory, vcpus, params, env, disks, disk_template } = template;
-  const inEffect = TEMPLATE_SETTING_NAMES.filter((name) => state.level >= levelOfSetting(name));
   const {
     disk_names: names = [],
     nics: requested = [],
     volumes = {},
     ...settings
-  } = pickFields(template, inEffect);
+  } = pickFields(template, TEMPLATE_SETTING_NAMES);
   const nics = newNics(state, node, requested, renewal?.old.nics);
   if (typeof nics === "string") return nics;
   const seed = renewal === undefined ? node.instance : `${node.instance} ${renewal.index}`;
@@ -121,7 +115,7 @@ function instanceFieldsOf(
     memory,
     vcpus,
     params,
-    ...(env !== undefined && state.level >= SINCE.secrets && { env }),
+    ...(env !== undefined && { env }),
     spindles: disks.length,
     disks: [
       ...disks.map((size, i) => ({ uuid: deterministicId("disk", seed, i), name: names[i] ?? null, size })),

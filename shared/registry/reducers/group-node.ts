@@ -18,11 +18,10 @@ import {
 } from "./scaling-group-updates.ts";
 import { done, refuse, recordDeleted, type Touched } from "./result-types.ts";
 import { ScalingName, checkFreeFormSize } from "./profile-and-policy.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import { createNodeInstance } from "./group-node-instance.ts";
 import { DELETION_OPTIONS } from "./instance.ts";
@@ -42,8 +41,7 @@ const NodeFields = {
 };
 
 /** Creates a standalone group node. */
-const create = ruleSince(
-  2,
+const create = rule(
   { ...NodeFields, action: Uuid, template: NodeTemplate, place: NodePlacement },
   (state, { action, template, place, ...own }, entry) => {
     const error = validateNewNode(state, own);
@@ -61,32 +59,27 @@ const create = ruleSince(
 );
 
 /** Adopts an existing instance as a standalone group node. */
-const adopt = ruleSince(
-  2,
-  { ...NodeFields, action: Uuid, instance: Uuid },
-  (state, { action, ...own }, { at }) => {
-    const error = validateNewNode(state, own);
-    if (error !== null) return error;
-    if (!state.instances.has(own.instance)) return refuse("instance_not_found", { instance: own.instance });
-    for (const { instance, name } of state.groupNodes.values()) {
-      if (instance === own.instance)
-        return refuse("elastic_refused", { reason: `The node ${name} is this instance already.` });
-    }
-    const healthy = {
-      work: null,
-      operation: null,
-      action,
-      status: "active",
-      reason: "Node adopted successfully",
-    };
-    return done([
-      putNode(state, { ...own, ...NODE_DEFAULTS, ...healthy, initAt: at, createdAt: at } as GroupNode),
-    ]);
-  },
-);
+const adopt = rule({ ...NodeFields, action: Uuid, instance: Uuid }, (state, { action, ...own }, { at }) => {
+  const error = validateNewNode(state, own);
+  if (error !== null) return error;
+  if (!state.instances.has(own.instance)) return refuse("instance_not_found", { instance: own.instance });
+  for (const { instance, name } of state.groupNodes.values()) {
+    if (instance === own.instance)
+      return refuse("elastic_refused", { reason: `The node ${name} is this instance already.` });
+  }
+  const healthy = {
+    work: null,
+    operation: null,
+    action,
+    status: "active",
+    reason: "Node adopted successfully",
+  };
+  return done([
+    putNode(state, { ...own, ...NODE_DEFAULTS, ...healthy, initAt: at, createdAt: at } as GroupNode),
+  ]);
+});
 
-const set = ruleSince(
-  2,
+const set = rule(
   {
     id: Uuid,
     name: Type.Optional(ScalingName),
@@ -112,10 +105,8 @@ const set = ruleSince(
 );
 
 /** Stops routing new requests to these group nodes until the action removes them or ends. */
-const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, action }, entry) => {
+const drain = rule({ nodes: Nodes, action: Uuid }, (state, { nodes, action }, entry) => {
   const existing = existingNodes(state, nodes);
-  if (state.level < SINCE.reconciledGroups)
-    return done(existing.map((node) => putNode(state, { ...node, leaving: action })));
   const touched = existing.map(({ isDrained: _earlier, ...node }) =>
     putNode(state, { ...node, leaving: action, leavingAt: entry.index }),
   );
@@ -123,8 +114,7 @@ const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, acti
 });
 
 /** Submitted by the leader for leaving nodes whose requests have ended. A node that has begun to leave again since is skipped. */
-const drained = ruleSince(
-  SINCE.reconciledGroups,
+const drained = rule(
   { nodes: Type.Array(Type.Object({ id: Uuid, since: Count }), { maxItems: SCALING_GROUP_NODES_MAX }) },
   (state, { nodes }, entry) => {
     const existing = nodes.flatMap(({ id, since }) => {
@@ -140,8 +130,7 @@ const drained = ruleSince(
  * Deletes the nodes' instances and then the nodes, superseding any work in progress. With `force` the records are
  * deleted immediately, and the data stays on the hosts.
  */
-const drop = ruleSince(
-  2,
+const drop = rule(
   { nodes: Nodes, action: Uuid, ...DELETION_OPTIONS },
   (state, { nodes, action, force = false, retain = false }, entry) => {
     const existing = existingNodes(state, nodes);
@@ -159,15 +148,14 @@ const drop = ruleSince(
 const Operation = Type.Enum(["reboot", "rebuild", "start", "stop"]);
 
 /** Reboots, rebuilds, starts or stops the instances of group nodes. `work` records the purpose. */
-const operate = ruleSince(
-  2,
+const operate = rule(
   { nodes: Nodes, action: Uuid, work: NodeWork, operation: Operation },
   (state, { nodes, action, work, operation }, entry) => {
     const existing = existingNodes(state, nodes);
     const touched = existing.flatMap((node) => {
       const uuid = node.instance;
       const runStep = (type: "start" | "stop" | "restart" | "reinstall"): readonly Touched[] =>
-        type === "reinstall" && state.level >= 4
+        type === "reinstall"
           ? runInstanceCommand(state, "instance.reinstall", { uuid, keep_data: true }, entry)
           : runInstanceCommand(state, `instance.${type}`, { uuid }, entry);
       const steps = {
@@ -187,8 +175,7 @@ const operate = ruleSince(
  * Replaces the nodes' instances; the old ones are deleted once their hosts respond. `profile`, if given, becomes the
  * nodes' profile.
  */
-const recreate = ruleSince(
-  2,
+const recreate = rule(
   {
     nodes: Type.Array(Type.Object({ ids: Nodes, place: NodePlacement }), {
       maxItems: SCALING_GROUP_NODES_MAX,
@@ -226,8 +213,7 @@ const recreate = ruleSince(
 );
 
 /** Records the outcome of node operations as observed by the leader. Stale reports are ignored. */
-const finished = ruleSince(
-  2,
+const finished = rule(
   {
     nodes: Type.Array(
       Type.Object({ id: Uuid, instance: Uuid, failure: Type.Union([ReasonText, Type.Null()]), port: Port }),
@@ -251,7 +237,7 @@ const finished = ruleSince(
         work: null,
         port,
         // A node that was drained for this work serves again at once, while the action goes on to the next.
-        ...(state.level >= SINCE.rollouts && node.leaving === node.action && { leaving: null }),
+        ...(node.leaving === node.action && { leaving: null }),
         status: "active",
         reason: `${what} succeeded`,
         createdAt: node.createdAt ?? entry.at,
@@ -268,8 +254,7 @@ const finished = ruleSince(
 );
 
 /** Records the observed health status of idle group nodes. */
-const recordHealth = ruleSince(
-  2,
+const recordHealth = rule(
   {
     nodes: Type.Array(Type.Object({ id: Uuid, status: GroupNodeStatus, reason: ReasonText, port: Port }), {
       maxItems: SCALING_GROUP_NODES_MAX,
@@ -299,7 +284,7 @@ function afterStatusChange(
 }
 
 /** Fails the enclosing job if the group node is in error. */
-const conclude = ruleSince(2, { id: Uuid }, ({ groupNodes }, { id }) => {
+const conclude = rule({ id: Uuid }, ({ groupNodes }, { id }) => {
   const node = groupNodes.get(id);
   return node?.status === "error" ? refuse("elastic_refused", { reason: node.reason }) : done([]);
 });

@@ -14,7 +14,7 @@ import {
 } from "#shared/registry/records/instance-policy.ts";
 import { disconnectGroup } from "./network.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Group names are stricter than tags because they appear in URL paths. */
@@ -28,8 +28,7 @@ const Details = {
   host_parameters: Type.Optional(HostParameterOverrides),
 };
 
-const createGroup = ruleSince(
-  2,
+const createGroup = rule(
   { uuid: Uuid, name: GroupName, ...Details },
   (state, { uuid, name, alloc_policy = "preferred", tags = [], ...own }, { at }) => {
     if (state.groups.has(uuid)) return refuse("group_exists", { name: uuid });
@@ -53,8 +52,7 @@ const createGroup = ruleSince(
   },
 );
 
-const updateGroup = ruleSince(
-  2,
+const updateGroup = rule(
   { uuid: Uuid, name: Type.Optional(GroupName), ...Details },
   (state, { uuid, name, alloc_policy, tags, ...own }, { at }) => {
     const found = groupByUuid(state, uuid);
@@ -81,7 +79,7 @@ const updateGroup = ruleSince(
   },
 );
 
-const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
+const deleteGroup = rule({ uuid: Uuid }, (state, { uuid }) => {
   const existing = groupByUuid(state, uuid);
   if (existing === undefined) return refuse("group_not_found", { group: uuid });
   const members = membersByUid(state).filter((member) => groupOf(state, member)?.uuid === uuid);
@@ -95,8 +93,7 @@ const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
 });
 
 /** Moves hosts into a host group atomically. */
-const assignMembers = ruleSince(
-  2,
+const assignMembers = rule(
   { uuid: Uuid, members: Type.Array(Peer, { maxItems: MEMBERS_MAX }) },
   (state, { uuid, members }) => {
     if (groupByUuid(state, uuid) === undefined) return refuse("group_not_found", { group: uuid });

@@ -1,13 +1,7 @@
 import { Type } from "typebox";
 
 import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
-import {
-  ImageDefinition,
-  imageId,
-  ImageName,
-  ImageVersionNumber,
-  LAYERED_FIELDS,
-} from "#shared/model/images.ts";
+import { ImageDefinition, imageId, ImageName, ImageVersionNumber } from "#shared/model/images.ts";
 import {
   IMAGE_VERSIONS_MAX,
   REFUSAL_NAMES_MAX,
@@ -17,38 +11,15 @@ import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
 import type { ImageVersion, RemovedImageVersion } from "#shared/registry/records/image.ts";
 import { definitionDigest } from "#shared/registry/queries/images.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { ruleSince } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
-import { relaxedSince } from "./level-gated-values.ts";
+import { rule } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
 
-const GATED_LAYERED_FIELDS = Object.fromEntries(
-  Object.entries(LAYERED_FIELDS).map(([name, schema]) => [
-    name,
-    relaxedSince(
-      { level: SINCE.imageLayers, what: "an image that is stored as layers", before: Type.Never() },
-      schema,
-    ),
-  ]),
-) as typeof LAYERED_FIELDS;
-
-const GatedDefinition = relaxedSince(
-  {
-    level: 5,
-    what: "an empty argument",
-    before: Type.Object({ command: Type.Optional(Type.Array(Type.String({ minLength: 1 }))) }),
-  },
-  Type.Object({ ...ImageDefinition.properties, ...GATED_LAYERED_FIELDS }),
-);
-
-const addImage = ruleSince(
-  SINCE.images,
+const addImage = rule(
   {
     name: ImageName,
     version: ImageVersionNumber,
-    definition: GatedDefinition,
-    expires: newSince(SINCE.imageRetention, Type.Optional(Type.Literal(true))),
+    definition: ImageDefinition,
+    expires: Type.Optional(Type.Literal(true)),
   },
   ({ images, removedImages, users }, { name, version, definition, expires }, { at, by }) => {
     const id = imageId(name, version);
@@ -81,8 +52,7 @@ const addImage = ruleSince(
 );
 
 /** Removes all of the given versions, or none if one is in use. */
-const removeImages = ruleSince(
-  SINCE.images,
+const removeImages = rule(
   { ids: Type.Array(Type.String({ maxLength: 64 }), { maxItems: IMAGE_VERSIONS_MAX }) },
   (state, command) => {
     const ids = [...new Set(command.ids)].filter((id) => state.images.has(id));
@@ -94,7 +64,7 @@ const removeImages = ruleSince(
     }
     const versions = ids.flatMap((id) => state.images.get(id) ?? []);
     for (const id of ids) state.images.delete(id);
-    const reserved = state.level < SINCE.removedImages ? [] : reserveNumbers(state, versions);
+    const reserved = reserveNumbers(state, versions);
     return done([...ids.map((id) => recordDeleted("images", id)), ...reserved]);
   },
 );

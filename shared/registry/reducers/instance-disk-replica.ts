@@ -5,7 +5,7 @@ import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { done, refuse } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { instanceNotFound, newReplica, staleInstance, putInstance, checkHostInService } from "./instance.ts";
 
 // Disk mirroring of instances. The replica's host may take over unless the replica is behind. The instance's host
@@ -13,7 +13,7 @@ import { instanceNotFound, newReplica, staleInstance, putInstance, checkHostInSe
 // `instance.behind` and a takeover.
 
 /** Replaces the disk replica with a new one on host `to`; null removes it. */
-const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state, command, entry) => {
+const mirror = rule({ uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state, command, entry) => {
   const { uuid, to } = command;
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
@@ -31,7 +31,7 @@ const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) },
 });
 
 /** Marks a disk replica behind before the instance's host writes alone. `epoch` is the last it saw, or 0. */
-const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, command, entry) => {
+const behind = rule({ uuid: Uuid, host: Peer, epoch: Count }, (state, command, entry) => {
   const { uuid, host, epoch } = command;
   const existing = state.instances.get(uuid);
   if (existing === undefined || diskOwnerOf(existing) !== host || (existing.replica?.epoch ?? 0) !== epoch)
@@ -43,8 +43,7 @@ const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, co
 });
 
 /** Submitted by the instance's host once the disk replica is in sync. */
-const caughtUp = ruleSince(
-  3,
+const caughtUp = rule(
   { uuid: Uuid, epoch: Count, state: Type.Enum(["mirrored", "equal"]) },
   (state, { uuid, epoch, state: now }, entry) => {
     const existing = state.instances.get(uuid);
@@ -55,7 +54,7 @@ const caughtUp = ruleSince(
 );
 
 /** Marks a stale disk replica as usable; the operator accepts the loss of the missing writes. */
-const trust = ruleSince(3, { uuid: Uuid }, (state, { uuid }, entry) => {
+const trust = rule({ uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   const { name, replica } = existing;

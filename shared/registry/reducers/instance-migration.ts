@@ -1,7 +1,7 @@
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { refuse } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import {
   instanceNotFound,
   staleInstance,
@@ -18,7 +18,7 @@ import {
 const MigrationRef = { uuid: Uuid, migration: Count };
 
 /** Starts a live migration. The instance now counts against both hosts, and the target may prepare to receive it. */
-const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, entry) => {
+const migrate = rule({ uuid: Uuid, to: Peer }, (state, { uuid, to }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   const { name, kind, wanted: desired, host, source, migration } = existing;
@@ -32,7 +32,7 @@ const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, ent
 });
 
 /** Completes a live migration. Sent by the target once it has all state and the VM is paused on both hosts. */
-const migrated = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, entry) => {
+const migrated = rule(MigrationRef, (state, { uuid, migration: index }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.migration?.index !== index || !state.members.has(existing.migration.to))
     return staleInstance(uuid);
@@ -48,7 +48,7 @@ const migrated = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, 
 });
 
 /** Submitted by the source host or the leader to abort a migration; the VM continues on the source. */
-const abortMigration = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, entry) => {
+const abortMigration = rule(MigrationRef, (state, { uuid, migration: index }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.migration?.index !== index) return staleInstance(uuid);
   const { migration: _over, ...staying } = existing;

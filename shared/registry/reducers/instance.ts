@@ -24,18 +24,15 @@ import {
 import {
   CpuModel,
   INSTANCE_FIELDS,
-  GATED_OPTIONS,
+  INSTANCE_OPTIONS,
   OPTION_NAMES,
-  GatedInstanceKind,
-  GatedDiskTemplate,
   type Instance,
   type Replica,
 } from "#shared/registry/records/instance.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
 import { updateAddresses } from "./address-ports.ts";
 import { possibleAddressesOf, targetsOf } from "#shared/registry/queries/workload-references.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
@@ -48,21 +45,17 @@ import { Nullable } from "#shared/model/nullable.ts";
 import { validateSite } from "./site-rules.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { relaxedSince } from "./level-gated-values.ts";
+import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const { system: image, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 /** 0 turns scheduled backups off. Null returns to the default. */
-const IntervalOrDefault = relaxedSince(
-  { level: SINCE.volumeBackups, what: "the default backup interval", before: BackupInterval },
-  Nullable(BackupInterval),
-);
+const IntervalOrDefault = Nullable(BackupInterval);
 /** Null removes either. */
 const SERVING_FIELDS = {
-  health: newSince(SINCE.healthMaps, Type.Optional(Nullable(Health))),
-  https: newSince(SINCE.sites, Type.Optional(Nullable(Https))),
+  health: Type.Optional(Nullable(Health)),
+  https: Type.Optional(Nullable(Https)),
 };
 /** The fields that commands copy into the record unchanged. */
 const COPIED_FIELDS = [
@@ -72,24 +65,23 @@ const COPIED_FIELDS = [
 export const DELETION_OPTIONS = {
   force: Type.Optional(Type.Boolean()),
   /** Has the host retain the instance's files instead of erasing them. */
-  retain: newSince(SINCE.retainedFiles, Type.Optional(Type.Boolean())),
+  retain: Type.Optional(Type.Boolean()),
 };
 const InstanceTerm = { uuid: Uuid, term: Count };
 
 /** Creates an instance. If `host` is null, the leader chooses one later. */
-const create = ruleSince(
-  2,
+const create = rule(
   {
     uuid: Uuid,
     name: Name,
-    kind: GatedInstanceKind,
-    cpu_model: newSince(SINCE.cpuModels, Type.Optional(CpuModel)),
-    backup_interval_h: newSince(SINCE.vmBackups, Type.Optional(BackupInterval)),
-    ...GATED_OPTIONS,
+    kind: InstanceKind,
+    cpu_model: Type.Optional(CpuModel),
+    backup_interval_h: Type.Optional(BackupInterval),
+    ...INSTANCE_OPTIONS,
     ...SERVING_FIELDS,
     ...INSTANCE_FIELDS,
-    disk_template: GatedDiskTemplate,
-    disk_format: newSince(3, Type.Optional(Type.Literal(DiskFormat.const))),
+    disk_template: DiskTemplate,
+    disk_format: Type.Optional(Type.Literal(DiskFormat.const)),
     auto_balance: Type.Boolean(),
     tags: Tags,
     wanted: Type.Enum(["up", "down", "offline"]),
@@ -97,7 +89,7 @@ const create = ruleSince(
     /** The host's total memory for instances, in MiB. Guards against concurrent placements on it. */
     memory_room: Type.Optional(Count),
     /** Host for the replica of mirrored disks. */
-    secondary: newSince(3, Type.Optional(Peer)),
+    secondary: Type.Optional(Peer),
   },
   (state, command, entry) => {
     const { uuid, name, kind, host, wanted: desired, auto_balance, memory_room } = command;
@@ -114,7 +106,7 @@ const create = ruleSince(
     if (state.instances.size >= INSTANCES_MAX)
       return refuse("limit_reached", { what: "instances", limit: INSTANCES_MAX });
     const error =
-      validateInstance(state, { uuid, kind, ...spec }) ??
+      validateInstance({ uuid, kind, ...spec }) ??
       checkAddresses(state, { uuid, name, nics: command.nics }) ??
       validateSite(state, uuid, command.https ?? undefined) ??
       validateMirroring(state, command);
@@ -126,7 +118,7 @@ const create = ruleSince(
       return refuse("no_host_fits", { instance: name, reasons: [reason] });
     }
     const { index, at } = entry;
-    const backupIntervalH = storedBackupInterval(state, command.backup_interval_h, spec.disks.length > 0);
+    const backupIntervalH = storedBackupInterval(command.backup_interval_h, spec.disks.length > 0);
     return storeInstance(state, {
       uuid,
       name,
@@ -158,8 +150,7 @@ const create = ruleSince(
 );
 
 /** Updates the given fields of an instance. Some changes reach a running one only at its next start. */
-const change = ruleSince(
-  2,
+const change = rule(
   {
     uuid: Uuid,
     system: Type.Optional(image),
@@ -170,12 +161,12 @@ const change = ruleSince(
     nics: Type.Optional(nics),
     params: Type.Optional(params),
     metadata: Type.Optional(metadata),
-    ...GATED_OPTIONS,
+    ...INSTANCE_OPTIONS,
     ...SERVING_FIELDS,
-    backup_interval_h: newSince(SINCE.vmBackups, Type.Optional(IntervalOrDefault)),
+    backup_interval_h: Type.Optional(IntervalOrDefault),
     auto_balance: Type.Optional(Type.Boolean()),
     /** For a stopped container that gets its first volume, or loses its last. */
-    disk_template: newSince(SINCE.containerFields, Type.Optional(Type.Enum(["diskless", "file"]))),
+    disk_template: Type.Optional(Type.Enum(["diskless", "file"])),
   },
   (state, command, entry) => {
     const { uuid, auto_balance } = command;
@@ -185,9 +176,8 @@ const change = ruleSince(
     const { backupIntervalH: before, health: _health, https: _https, ...others } = existing;
     const { health = existing.health, https = existing.https } = command;
     const { backup_interval_h: hours = before, disks: newDisks = existing.disks } = command;
-    const backupIntervalH = storedBackupInterval(state, hours, newDisks.length > 0);
-    const getsDisks =
-      state.level >= SINCE.volumeBackups && existing.disks.length === 0 && newDisks.length > 0;
+    const backupIntervalH = storedBackupInterval(hours, newDisks.length > 0);
+    const getsDisks = existing.disks.length === 0 && newDisks.length > 0;
     const { disk_template: diskTemplate = existing.diskTemplate } = command;
     const isConverted = diskTemplate !== existing.diskTemplate;
     if (isConverted && existing.wanted === "up") return desiredStateConflict(existing, "change the disks of");
@@ -204,7 +194,7 @@ const change = ruleSince(
     };
     const next: Instance = withRoundedDiskSizes({ ...others, ...changed });
     const error =
-      validateInstance(state, next, existing.disks) ??
+      validateInstance(next, existing.disks) ??
       validateSite(state, uuid, command.https ?? undefined) ??
       (command.nics === undefined ? null : checkAddresses(state, next));
     if (error !== null) return error;
@@ -223,7 +213,7 @@ const change = ruleSince(
   },
 );
 
-const rename = ruleSince(2, { uuid: Uuid, name: Name }, (state, { uuid, name }, entry) => {
+const rename = rule({ uuid: Uuid, name: Name }, (state, { uuid, name }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   if (existing.wanted === "up") return desiredStateConflict(existing, "rename");
@@ -234,7 +224,7 @@ const rename = ruleSince(2, { uuid: Uuid, name: Name }, (state, { uuid, name }, 
 });
 
 /** Starts an instance, including one that exited by itself. A running instance is unaffected. */
-const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
+const start = rule({ uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   if (existing.deleting) return refuse("instance_not_found", { instance: existing.name });
@@ -244,14 +234,13 @@ const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
 });
 
 /** Sets an instance's desired state to `offline` if requested, else to `down`, even from `offline`. */
-const stop = ruleSince(
-  2,
+const stop = rule(
   {
     uuid: Uuid,
     grace_s: Type.Optional(GraceS),
     offline: Type.Optional(Type.Boolean()),
     /** Sets or clears `awaitsBackup`. A start clears it too. */
-    awaits_backup: newSince(SINCE.volumeBackups, Type.Optional(Type.Boolean())),
+    awaits_backup: Type.Optional(Type.Boolean()),
   },
   (state, { uuid, offline = false, ...command }, entry) => {
     const existing = state.instances.get(uuid);
@@ -267,29 +256,24 @@ const stop = ruleSince(
   },
 );
 
-const restart = ruleSince(
-  2,
-  { uuid: Uuid, grace_s: Type.Optional(GraceS) },
-  (state, { uuid, grace_s }, entry) => {
-    const existing = state.instances.get(uuid);
-    if (existing === undefined) return instanceNotFound(uuid);
-    if (existing.wanted !== "up") return desiredStateConflict(existing, "restart");
-    const graceS = grace_s ?? stopTimeoutOf(state, existing) ?? STOP_S_DEFAULT.request;
-    return putInstance(state, { ...withoutMigration(existing), restarted: entry.index, graceS }, entry);
-  },
-);
+const restart = rule({ uuid: Uuid, grace_s: Type.Optional(GraceS) }, (state, { uuid, grace_s }, entry) => {
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return instanceNotFound(uuid);
+  if (existing.wanted !== "up") return desiredStateConflict(existing, "restart");
+  const graceS = grace_s ?? stopTimeoutOf(state, existing) ?? STOP_S_DEFAULT.request;
+  return putInstance(state, { ...withoutMigration(existing), restarted: entry.index, graceS }, entry);
+});
 
 /**
  * Installs the current or a new image on the first disk. With `keep_data`, an instance with more disks or a volume
  * stays `made`, so that neither a move nor a failover leaves them behind.
  */
-const reinstall = ruleSince(
-  2,
+const reinstall = rule(
   {
     uuid: Uuid,
     system: Type.Optional(image),
     params: Type.Optional(params),
-    keep_data: newSince(4, Type.Optional(Type.Literal(true))),
+    keep_data: Type.Optional(Type.Literal(true)),
   },
   (state, { uuid, keep_data: keepsData = false, ...changes }, entry) => {
     const existing = state.instances.get(uuid);
@@ -305,7 +289,7 @@ const reinstall = ruleSince(
 );
 
 /** Submitted once the instance's disks exist: by the waiting job, and by the host before the instance uses them. */
-const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
+const markDisksCreated = rule({ uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   return existing.made ? done([]) : putInstance(state, { ...existing, made: true }, entry);
@@ -315,7 +299,7 @@ const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) =
  * Has the host stop the instance and remove its disks, then deletes the record. With `force` the record is deleted
  * immediately, and the data stays on the host.
  */
-const drop = ruleSince(2, { uuid: Uuid, ...DELETION_OPTIONS }, (state, command, entry) => {
+const drop = rule({ uuid: Uuid, ...DELETION_OPTIONS }, (state, command, entry) => {
   const { uuid, force = false } = command;
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
@@ -328,32 +312,27 @@ const drop = ruleSince(2, { uuid: Uuid, ...DELETION_OPTIONS }, (state, command, 
 });
 
 /** Submitted by the instance's host once it has removed all of the instance's data. */
-const deleted = ruleSince(2, InstanceTerm, (state, { uuid, term }) => {
+const deleted = rule(InstanceTerm, (state, { uuid, term }) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.deleting === undefined) return staleInstance(uuid);
   return remove(state, uuid);
 });
 
 /** Keeps capacity for an instance on the host that it is about to move to. Null, or the move itself, ends that. */
-const reserve = ruleSince(
-  SINCE.preparedMoves,
-  { uuid: Uuid, host: Nullable(Peer) },
-  (state, { uuid, host }) => {
-    const existing = state.instances.get(uuid);
-    if (existing === undefined) return host === null ? done([]) : instanceNotFound(uuid);
-    const hostError = host === null ? null : checkHostInService(state, existing.name, host);
-    if (hostError !== null) return hostError;
-    const { reservedOn: _former, ...others } = existing;
-    return storeInstance(state, host === null ? others : { ...others, reservedOn: host });
-  },
-);
+const reserve = rule({ uuid: Uuid, host: Nullable(Peer) }, (state, { uuid, host }) => {
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return host === null ? done([]) : instanceNotFound(uuid);
+  const hostError = host === null ? null : checkHostInService(state, existing.name, host);
+  if (hostError !== null) return hostError;
+  const { reservedOn: _former, ...others } = existing;
+  return storeInstance(state, host === null ? others : { ...others, reservedOn: host });
+});
 
 /**
  * Revokes an instance from its host, which stops it and submits `instance.released`; `next` then takes over immediately
  * (if null, the leader picks a host). An already released instance goes straight to `next`.
  */
-const release = ruleSince(
-  2,
+const release = rule(
   { uuid: Uuid, next: Type.Union([Peer, Type.Null()]), term: Type.Optional(Count) },
   (state, { uuid, next, term }, entry) => {
     const existing = state.instances.get(uuid);
@@ -373,7 +352,7 @@ const release = ruleSince(
 );
 
 /** Submitted by the previous host: the instance has stopped and will not restart there unless reassigned. */
-const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
+const released = rule(InstanceTerm, (state, { uuid, term }, entry) => {
   const existing = state.instances.get(uuid);
   const former = existing?.host ?? existing?.former ?? null;
   if (existing?.term !== term || existing.released || former === null) return staleInstance(uuid);
@@ -392,7 +371,7 @@ const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
 });
 
 /** Submitted by the leader to assign a host, once no host can still be running the instance. */
-const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term, host }, entry) => {
+const place = rule({ ...InstanceTerm, host: Peer }, (state, { uuid, term, host }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.host !== null || existing.deleting) return staleInstance(uuid);
   if (existing.unfencedAt !== undefined) return staleInstance(uuid);
@@ -407,7 +386,7 @@ const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term
 });
 
 /** Submitted by an instance's new host once all disks have arrived; the source may then delete its copies. */
-const arrived = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
+const arrived = rule(InstanceTerm, (state, { uuid, term }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.host === null) return staleInstance(uuid);
   return putInstance(state, { ...existing, source: null }, entry);
@@ -482,7 +461,6 @@ export function checkCanMoveTo(state: RegistryState, instance: Instance, peer: M
 }
 
 function validateInstance(
-  { level }: RegistryState,
   {
     uuid,
     kind,
@@ -493,7 +471,7 @@ function validateInstance(
   }: Pick<Instance, "uuid" | "vcpus" | "kind" | "memory" | "disks" | "diskTemplate">,
   before?: Instance["disks"],
 ) {
-  if (level >= 3 && ![uuid, ...disks.map((disk) => disk.uuid)].every((one) => PLAIN_UUID.test(one)))
+  if (![uuid, ...disks.map((disk) => disk.uuid)].every((one) => PLAIN_UUID.test(one)))
     return refuse("bad_request", { field: "uuid", rule: "must be of letters, digits, _ and -" });
   const cpuRule = whyInvalidVcpus(kind, vcpus);
   if (cpuRule !== null) return refuse("bad_request", { field: "vcpus", rule: cpuRule });

@@ -6,11 +6,10 @@ import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FilterAction, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import { Reason } from "#shared/registry/records/job.ts";
 import { done, refuse, recordSet, recordDeleted } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 
 /** Creates or replaces a job filter. Jobs that this unblocks advance in a separate log entry. */
-const setFilter = ruleSince(
-  2,
+const setFilter = rule(
   {
     uuid: Uuid,
     priority: Count,
@@ -32,7 +31,7 @@ const setFilter = ruleSince(
   },
 );
 
-const deleteFilter = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
+const deleteFilter = rule({ uuid: Uuid }, (state, { uuid }) => {
   if (!state.jobFilters.delete(uuid)) return refuse("not_found", { what: `the filter ${uuid}` });
   return done([recordDeleted("jobFilters", uuid)]);
 });

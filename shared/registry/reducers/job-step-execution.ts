@@ -22,7 +22,6 @@ import type { EntryContext, Rule } from "./define-command.ts";
 import { mayRunInJob } from "#shared/registry/permissions.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { reduceAsDeployer } from "#shared/registry/deployers/command-limits.ts";
 import { deployerOf } from "#shared/registry/deployers/own-objects.ts";
 
@@ -151,7 +150,7 @@ function runCommands(
 ): StepOutcome {
   const { state, ruleOf } = context;
   // Records name the job's user, not the agent whose log entry advanced the job.
-  const entry = state.level < SINCE.jobStages ? context.entry : { ...context.entry, by: job.by };
+  const entry = { ...context.entry, by: job.by };
   const user = state.users.get(job.by);
   const isAuthorized = user?.uid === job.uid && mayRunInJob(user, commands);
   if (job.uid !== null && !isAuthorized)
@@ -170,8 +169,7 @@ function runCommands(
       const unknown: Refusal = { kind: "unknown_command", facts: { type: command.type } };
       return { kind: "failed", error: outcome?.refusal ?? unknown };
     }
-    if (state.level >= SINCE.largePlans)
-      context.budget -= Math.floor(outcome.touched.length / RECORDS_PER_COMMAND);
+    context.budget -= Math.floor(outcome.touched.length / RECORDS_PER_COMMAND);
     touched.push(...outcome.touched);
     result.push(outcome.value);
   }

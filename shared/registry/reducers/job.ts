@@ -69,11 +69,9 @@ import {
   type Refused,
   type Touched,
 } from "./result-types.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const NewStep = Type.Union([CommandsStep, UntilStep, HostsStep, PauseStep, PlanStep, ResultStep, FailStep]);
 const NewSteps = Type.Array(NewStep, { maxItems: JOB_STEPS_MAX });
@@ -98,7 +96,7 @@ const NewJob = {
   locks: Type.Optional(Type.Array(Lock, { maxItems: JOB_LOCKS_MAX })),
   reason: Type.Optional(Type.Array(Reason, { maxItems: 16 })),
   dry_run: Type.Optional(Type.Boolean()),
-  stages: newSince(SINCE.jobStages, Type.Optional(Type.Array(Stage))),
+  stages: Type.Optional(Type.Array(Stage)),
 };
 
 /** A job that a plan starts on behalf of its own job's user. */
@@ -128,13 +126,13 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     });
 
   /** Creates a job and returns its ID. Steps that need no waiting run in the same log entry. */
-  const submit = ruleSince(2, NewJob, (state, command, entry): Outcome<{ readonly id: number }> => {
+  const submit = rule(NewJob, (state, command, entry): Outcome<{ readonly id: number }> => {
     const { ops } = command;
     const refused = checkJobLimits(ops);
     if (refused !== null) return refused;
     const job = newJob(state, command, entry);
     const { id } = job;
-    const tooLarge = checkJobSize(state, job);
+    const tooLarge = checkJobSize(job);
     if (tooLarge !== null && !finishesOnSubmit(state, job)) return tooLarge;
     if (liveJobCount(state) >= JOBS_LIVE_MAX) return refuse("overloaded", { what: "the queue of jobs" });
     const context: JobContext = { state, entry, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
@@ -151,23 +149,18 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   });
 
   /** Cancels a job and its children: immediately if unstarted, else once its hosts have stopped. Returns its status. */
-  const cancel = ruleSince(
-    2,
-    { id: Count },
-    (state, { id }, entry): Outcome<{ readonly status: JobStatus }> => {
-      const job = state.jobs.get(id);
-      if (job === undefined) return refuse("not_found", { what: `job ${id}` });
-      if (hasEnded(job) || job.status === "canceling") return done([], { status: job.status });
-      return withJobContext(state, entry, (context) => {
-        for (const child of liveChildrenOf(state, id)) cancelJob(context, child);
-        return { status: cancelJob(context, job) };
-      });
-    },
-  );
+  const cancel = rule({ id: Count }, (state, { id }, entry): Outcome<{ readonly status: JobStatus }> => {
+    const job = state.jobs.get(id);
+    if (job === undefined) return refuse("not_found", { what: `job ${id}` });
+    if (hasEnded(job) || job.status === "canceling") return done([], { status: job.status });
+    return withJobContext(state, entry, (context) => {
+      for (const child of liveChildrenOf(state, id)) cancelJob(context, child);
+      return { status: cancelJob(context, job) };
+    });
+  });
 
   /** A host's report of a task's log lines or outcome. Late and duplicate reports are ignored. */
-  const report = ruleSince(
-    2,
+  const report = rule(
     {
       id: Count,
       turn: Count,
@@ -175,7 +168,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       log: NewOp.properties.log,
       outcome: Type.Optional(TaskOutcome),
       /** How long the host ran the task, in milliseconds. */
-      ran: newSince(SINCE.jobTimelines, Type.Optional(Count)),
+      ran: Type.Optional(Count),
     },
     (state, { id, turn, task, log = [], outcome, ran }, entry) => {
       if (outcome !== undefined && JSON.stringify(outcome).length > JOB_RESPONSE_CHARS_MAX)
@@ -195,8 +188,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   );
 
   /** A host's line for the logs of jobs in which it has no task. Jobs that have ended are skipped. */
-  const logLine = ruleSince(
-    SINCE.jobWarnings,
+  const logLine = rule(
     {
       jobs: Type.Array(Count, { maxItems: JOBS_RUNNING_MAX }),
       text: Type.String({ maxLength: JOB_LOG_CHARS_MAX }),
@@ -213,7 +205,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   );
 
   /** Submitted by the leader when a job's current step times out. */
-  const expire = ruleSince(2, { id: Count, turn: Count }, (state, { id, turn }, entry) => {
+  const expire = rule({ id: Count, turn: Count }, (state, { id, turn }, entry) => {
     const job = state.jobs.get(id);
     const step = job?.turn === turn ? awaitedStep(job) : null;
     if (job === undefined || step === null) return done([]);
@@ -224,8 +216,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   });
 
   /** Submitted by the leader to restart failed hosts' best-effort (`lenient`) job tasks on another host. */
-  const move = ruleSince(
-    2,
+  const move = rule(
     { id: Count, turn: Count, from: Type.Array(Peer, { maxItems: MEMBERS_MAX }), to: Peer },
     (state, { id, turn, from, to }, entry) => {
       const job = state.jobs.get(id);
@@ -242,32 +233,24 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   );
 
   /** Submitted by the leader to replace a `plan` step with the planned steps. */
-  const plan = ruleSince(
-    2,
-    { id: Count, turn: Count, steps: NewSteps },
-    (state, { id, turn, steps }, entry) => {
-      const job = state.jobs.get(id);
-      const step = job?.turn === turn ? awaitedStep(job) : null;
-      if (job === undefined || step?.do !== "plan") return done([]);
-      const refused = checkPlannedSteps(state, steps);
-      if (refused !== null) return refused;
-      return updateJob(state, entry, withoutStep(endPhase(job, entry.at), steps.map(stepOf)));
-    },
-  );
+  const plan = rule({ id: Count, turn: Count, steps: NewSteps }, (state, { id, turn, steps }, entry) => {
+    const job = state.jobs.get(id);
+    const step = job?.turn === turn ? awaitedStep(job) : null;
+    if (job === undefined || step?.do !== "plan") return done([]);
+    const refused = checkPlannedSteps(steps);
+    if (refused !== null) return refused;
+    return updateJob(state, entry, withoutStep(endPhase(job, entry.at), steps.map(stepOf)));
+  });
 
   /** Applies job plans in order, each assuming the earlier ones, or none if a record in `expect` changed. */
-  const plans = ruleSince(
-    3,
+  const plans = rule(
     {
       plans: Type.Array(Type.Object({ id: Count, turn: Count, steps: NewSteps, log: NewOp.properties.log }), {
         maxItems: JOB_PLANS_MAX,
       }),
       expect: Type.Array(Expectation, { maxItems: JOB_PLANS_MAX + 1 }),
       /** Started when their parent's plan is applied. */
-      children: newSince(
-        SINCE.childJobs,
-        Type.Optional(Type.Array(ChildJob, { maxItems: JOBS_RUNNING_MAX })),
-      ),
+      children: Type.Optional(Type.Array(ChildJob, { maxItems: JOBS_RUNNING_MAX })),
     },
     (state, { plans: all, expect, children = [] }, entry) => {
       const changed = expect.find(({ topic, id, version }) => versionOf(state, topic, id) !== version);
@@ -280,7 +263,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
           if (job === undefined || step?.do !== "plan") continue;
           const opIndex = currentOpIndex(job);
           const updated = appendJobLog(recordNodeWaits(state, job, step, entry.at), opIndex, log, entry.at);
-          const error = checkPlannedSteps(state, steps);
+          const error = checkPlannedSteps(steps);
           putJob(
             context,
             error === null
@@ -297,7 +280,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   );
 
   /** Advances jobs whose wait is over or that did not finish within one log entry's budget. */
-  const advance = ruleSince(2, {}, (state, _command, entry) => withJobContext(state, entry, () => NOTHING));
+  const advance = rule({}, (state, _command, entry) => withJobContext(state, entry, () => NOTHING));
 
   return {
     "job.submit": submit,
@@ -328,7 +311,7 @@ function addChild(context: JobContext, { by, uid }: Job, { parent, ...spec }: St
 }
 
 function newJob(
-  { nextJobId: id, level }: RegistryState,
+  { nextJobId: id }: RegistryState,
   command: Static<TObject<typeof NewJob>>,
   { at }: EntryContext,
 ): Job {
@@ -357,7 +340,7 @@ function newJob(
     size: 0,
     startedAt: null,
     status: "queued",
-    ...(level < SINCE.jobTimelines ? {} : { times: [] }),
+    times: [],
     turn: 0,
     uid,
     waits: false,
@@ -381,22 +364,22 @@ function checkJobLimits(ops: readonly NewOp[]): Refused | null {
 }
 
 /** A job may hold a scaling group's profile besides its steps. */
-function jobCharsMax({ level }: RegistryState, json: string): number {
-  const hasProfile = level >= SINCE.reconciledGroups && json.includes('"type":"scalinggroup.define"');
+function jobCharsMax(json: string): number {
+  const hasProfile = json.includes('"type":"scalinggroup.define"');
   return JOB_CHARS_MAX + (hasProfile ? PROFILE_SPEC_CHARS_MAX : 0);
 }
 
-function checkJobSize(state: RegistryState, value: object): Refused | null {
+function checkJobSize(value: object): Refused | null {
   const json = JSON.stringify(value);
-  const limit = json.length <= JOB_CHARS_MAX ? JOB_CHARS_MAX : jobCharsMax(state, json);
+  const limit = json.length <= JOB_CHARS_MAX ? JOB_CHARS_MAX : jobCharsMax(json);
   return json.length <= limit
     ? null
     : refuse("too_large", { what: "a job that has to wait", limit_bytes: limit });
 }
 
-function checkPlannedSteps(state: RegistryState, steps: Static<typeof NewSteps>): Refused | null {
+function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
   const refused = checkJobLimits([{ name: "", params: {}, steps }]);
-  if (refused !== null || state.level < SINCE.largePlans) return refused ?? checkJobSize(state, steps);
+  if (refused !== null) return refused;
   return JSON.stringify(steps).length <= JOB_PLAN_CHARS_MAX
     ? null
     : refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_PLAN_CHARS_MAX });

@@ -143,7 +143,7 @@ export function findDuplicateMember(
   { peer, name, uuid }: NewMember,
   replaced: Member | null,
 ): Member | undefined {
-  const isSame = state.level < 2 ? (other: Member): boolean => other.name === name : hasEquivalentName(name);
+  const isSame = hasEquivalentName(name);
   return oldestMember(
     state,
     (other) => other.peer !== peer && other !== replaced && (isSame(other) || other.uuid === uuid),

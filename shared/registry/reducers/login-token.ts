@@ -1,7 +1,6 @@
 import { Type } from "typebox";
 
 import { byText } from "#shared/lib/canonical-json.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import {
   LOGIN_TOKEN_RETENTION_MS,
@@ -15,9 +14,8 @@ import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { TokenKeys } from "#shared/registry/records/join-token.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { TokenId } from "./join-token.ts";
-import { newSince } from "./level-gated-fields.ts";
 import { Login } from "#shared/registry/records/user.ts";
 import { isLoginValid } from "#shared/registry/permissions.ts";
 
@@ -27,14 +25,13 @@ const TokenFields = { id: TokenId, keys: TokenKeys, user: UserName, login: Login
  * Creates a login token. Evicts long-expired tokens and, at the limit, the user's oldest, whose holders must log in
  * again. A derived token never outlives its parent.
  */
-const create = ruleSince(
-  2,
+const create = rule(
   {
     ...TokenFields,
     ttl_ms: Type.Integer({ minimum: 1, maximum: LOGIN_TOKEN_TTL_MS_MAX }),
-    parent: newSince(3, Type.Optional(TokenId)),
+    parent: Type.Optional(TokenId),
   },
-  ({ loginTokens, users, level }, { id, keys, user, login, ttl_ms, parent }, { at }) => {
+  ({ loginTokens, users }, { id, keys, user, login, ttl_ms, parent }, { at }) => {
     if (!isLoginValid(login, users.get(user))) return refuse("unauthenticated", {});
     if (loginTokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
     const ancestors = ancestryOf(loginTokens, parent);
@@ -43,9 +40,7 @@ const create = ruleSince(
       from?.user === user && isLoginValid(from.login, users.get(user)) && from.expiresAt > at;
     if (parent !== undefined && !isParentValid) return refuse("unauthenticated", {});
     const all = [...loginTokens.values()];
-    const old = all.filter(
-      (one) => one.expiresAt + LOGIN_TOKEN_RETENTION_MS <= at && !isRetained(one, level, at),
-    );
+    const old = all.filter((one) => one.expiresAt + LOGIN_TOKEN_RETENTION_MS <= at && !isRetained(one, at));
     const own = all
       .filter((one) => one.user === user && one.note === undefined && !old.includes(one))
       .toSorted((a, b) => a.createdAt - b.createdAt || byText(a.id, b.id));
@@ -62,14 +57,13 @@ const create = ruleSince(
 );
 
 /** Creates a script token, which other tokens never evict. Prunes those with an invalid login, and expired ones that are not retained. */
-const issue = ruleSince(
-  3,
+const issue = rule(
   {
     ...TokenFields,
     ttl_ms: Type.Integer({ minimum: 1, maximum: SCRIPT_TOKEN_TTL_MS_MAX }),
     note: Type.String({ minLength: 1, maxLength: 128 }),
   },
-  ({ loginTokens, users, level }, { id, keys, user, login, ttl_ms, note }, { at }) => {
+  ({ loginTokens, users }, { id, keys, user, login, ttl_ms, note }, { at }) => {
     if (!isLoginValid(login, users.get(user))) return refuse("unauthenticated", {});
     if (loginTokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
     const {
@@ -81,7 +75,7 @@ const issue = ruleSince(
       (one) => {
         if (!isLoginValid(one.login, users.get(one.user))) return "ended";
         if (one.expiresAt > at) return "good";
-        return isRetained(one, level, at) ? "expired" : "ended";
+        return isRetained(one, at) ? "expired" : "ended";
       },
     );
     if (good.filter((one) => one.user === user).length >= SCRIPT_TOKENS_MAX)
@@ -100,8 +94,8 @@ const issue = ruleSince(
 
 const lifetimeOf = ({ createdAt, expiresAt }: LoginToken): number => expiresAt - createdAt;
 
-function isRetained({ note, expiresAt }: LoginToken, level: number, at: number): boolean {
-  return level >= SINCE.expiredTokensKept && note !== undefined && at < expiresAt + SCRIPT_TOKEN_RETENTION_MS;
+function isRetained({ note, expiresAt }: LoginToken, at: number): boolean {
+  return note !== undefined && at < expiresAt + SCRIPT_TOKEN_RETENTION_MS;
 }
 
 type Tokens = Map<string, LoginToken>;
@@ -123,7 +117,7 @@ export function deleteLoginTokens(tokens: Tokens, ended: readonly LoginToken[]):
   return ids.map((id) => recordDeleted("loginTokens", id));
 }
 
-const revoke = ruleSince(2, { id: TokenId }, ({ loginTokens }, { id }) => {
+const revoke = rule({ id: TokenId }, ({ loginTokens }, { id }) => {
   const token = loginTokens.get(id);
   if (token === undefined) return refuse("token_not_found", { token: id });
   return done(deleteLoginTokens(loginTokens, [token]));

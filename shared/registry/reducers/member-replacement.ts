@@ -8,7 +8,6 @@ import {
 } from "#shared/registry/records/database-node.ts";
 import { recordSet, recordDeleted, type Touched } from "./result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { setOfNode } from "#shared/registry/queries/staged-configuration.ts";
 
 /**
@@ -26,7 +25,7 @@ export function vacateMemberSlot(
   return [
     recordDeleted("members", replaced.peer),
     ...moveRegistration(state, replaced.uuid, to),
-    ...(state.level < SINCE.inheritedEngines ? [] : renameEngines(state, replaced, to.name)),
+    ...renameEngines(state, replaced, to.name),
   ];
 }
 

@@ -6,7 +6,7 @@ import { Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import { HostParameterOverrides, omitEmpty } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { done, refuse, recordSet } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const NewRole = {
@@ -24,7 +24,7 @@ const NewRole = {
  * Sets a member's role by Ganeti's rules (`OP_NODE_SET_PARAMS`). Returns the changed flags
  * (`master_candidate=False,offline=True`) and the names of members promoted to candidate.
  */
-const assignRole = ruleSince(2, NewRole, (state, command) => {
+const assignRole = rule(NewRole, (state, command) => {
   const { peer, role, leads, answers: isReachable } = command;
   const existing = state.members.get(peer);
   if (existing === undefined) return refuse("member_not_found", { peer });
@@ -64,8 +64,7 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
   );
 });
 
-const configureHost = ruleSince(
-  2,
+const configureHost = rule(
   { peer: Peer, host_parameters: HostParameterOverrides },
   (state, { peer, host_parameters }) => {
     const member = state.members.get(peer);

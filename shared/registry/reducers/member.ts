@@ -17,9 +17,7 @@ import { checkAdmission, Candidate } from "./join-admission.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
 import { vacateMemberSlot, renameNodes } from "./member-replacement.ts";
 import { rule } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 /** Changed addresses, URLs or version, submitted by the member itself after a restart. */
 const Update = {
@@ -31,11 +29,11 @@ const Update = {
   flash_bytes: Type.Optional(Type.Integer({ minimum: 0 })),
   /** An empty string clears the socket directory. */
   socket_directory: Type.Optional(Type.String({ maxLength: 256 })),
-  name: newSince(2, Type.Optional(Type.String({ minLength: 1, maxLength: 253 }))),
+  name: Type.Optional(Type.String({ minLength: 1, maxLength: 253 })),
   /** Replaces the whole list of declared databases. */
-  engines: newSince(2, Type.Optional(Type.Array(DeclaredEngine, { maxItems: ENGINES_PER_HOST_MAX }))),
-  addr_nic: newSince(SINCE.addressChanges, Type.Optional(Type.String({ maxLength: 64 }))),
-  addr_is_guess: newSince(SINCE.addressChanges, Type.Optional(Type.Boolean())),
+  engines: Type.Optional(Type.Array(DeclaredEngine, { maxItems: ENGINES_PER_HOST_MAX })),
+  addr_nic: Type.Optional(Type.String({ maxLength: 64 })),
+  addr_is_guess: Type.Optional(Type.Boolean()),
 };
 
 /** Member fields that an administrator may change. */
@@ -49,7 +47,7 @@ const Configuration = {
   max_listeners: Type.Optional(Type.Integer({ minimum: 0 })),
   max_redis_servers: Type.Optional(Type.Integer({ minimum: 0 })),
   /** UUID of the target node group; empty for none. */
-  group: newSince(2, Type.Optional(Type.String({ maxLength: 128 }))),
+  group: Type.Optional(Type.String({ maxLength: 128 })),
 };
 
 /**
@@ -76,9 +74,9 @@ const addMember = rule(Candidate, (state, command, { index, at, by }) => {
     addedAt: existing?.addedAt ?? at,
     failedAt: null,
     ...(tookOverAt === undefined ? {} : { tookOverAt }),
-    ...inheritedMemberFields(replaced ?? existing, state.level),
-    ...addressChangeOf(replaced ?? existing, command.member.addr, { level: state.level, index }),
-    ...(state.level < SINCE.origins ? {} : { from: originOf(state, by, at) }),
+    ...inheritedMemberFields(replaced ?? existing),
+    ...addressChangeOf(replaced ?? existing, command.member.addr, index),
+    from: originOf(state, by, at),
   });
   touched.push(recordSet("members", peer));
   const token = command.token === undefined ? undefined : state.tokens.get(command.token);
@@ -142,8 +140,7 @@ const configureMember = rule(Configuration, (state, command, { index }) => {
   const { max_listeners, max_redis_servers } = command;
   const before = state.members.get(peer);
   if (before === undefined) return refuseAbsent(state, peer);
-  const { group: groupBefore = "", ...existing } =
-    addr === undefined ? before : movedTo(state, before, addr, index);
+  const { group: groupBefore = "", ...existing } = addr === undefined ? before : movedTo(before, addr, index);
   const group = command.group ?? groupBefore;
   if (group !== "" && !state.groups.has(group)) return refuse("group_not_found", { group });
   if (rack_id !== undefined && existing.rack_id !== null && !isSameRack(rack_id, existing.rack_id)) {
@@ -164,8 +161,7 @@ const configureMember = rule(Configuration, (state, command, { index }) => {
   return done([recordSet("members", peer)]);
 });
 
-function movedTo({ level }: RegistryState, member: Member, addr: string, index: number): Member {
-  if (level < SINCE.addressChanges) return { ...member, addr };
+function movedTo(member: Member, addr: string, index: number): Member {
   const { addrIsGuess: _guess, ...settled } = member;
   const { addrNic: _nic, ...moved } = settled;
   return addr === member.addr ? settled : { ...moved, addr, addrIndex: index };

@@ -14,7 +14,7 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Address, Uuid, Tags, sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
 import { LinkMode, type Network } from "#shared/registry/records/network.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Network names allow few characters, because they appear in URL paths. */
@@ -30,8 +30,7 @@ const Details = {
   mac_prefix: OptionalAddress,
 };
 
-const createNetwork = ruleSince(
-  2,
+const createNetwork = rule(
   { uuid: Uuid, name: Name, subnet: Address, ...Details, reserve: Addresses, tags: Type.Optional(Tags) },
   (state, command, { at }) => {
     const { uuid, name, subnet, reserve = [], tags = [] } = command;
@@ -50,8 +49,7 @@ const createNetwork = ruleSince(
 );
 
 /** Updates the given fields of a network. Reserving and releasing addresses is idempotent. */
-const updateNetwork = ruleSince(
-  2,
+const updateNetwork = rule(
   { uuid: Uuid, name: Type.Optional(Name), ...Details, reserve: Addresses, release: Addresses },
   (state, command, { at }) => {
     const { uuid, reserve = [], release = [] } = command;
@@ -73,7 +71,7 @@ const updateNetwork = ruleSince(
   },
 );
 
-const deleteNetwork = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
+const deleteNetwork = rule({ uuid: Uuid }, (state, { uuid }) => {
   const existing = state.networks.get(uuid);
   if (existing === undefined) return refuse("network_not_found", { network: uuid });
   if (existing.links.length > 0) {
@@ -85,8 +83,7 @@ const deleteNetwork = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
 });
 
 /** Connects a node group to a network, or updates the existing connection. */
-const connect = ruleSince(
-  2,
+const connect = rule(
   {
     uuid: Uuid,
     group: Uuid,
@@ -104,7 +101,7 @@ const connect = ruleSince(
   },
 );
 
-const disconnect = ruleSince(2, { uuid: Uuid, group: Uuid }, (state, { uuid, group }, { at }) => {
+const disconnect = rule({ uuid: Uuid, group: Uuid }, (state, { uuid, group }, { at }) => {
   const existing = state.networks.get(uuid);
   if (existing === undefined) return refuse("network_not_found", { network: uuid });
   if (groupByUuid(state, group) === undefined) return refuse("group_not_found", { group });

@@ -8,14 +8,13 @@ import { scalingGroupActionRules } from "./scaling-group-actions.ts";
 import { groupNodeRules } from "./group-node.ts";
 import { putCluster, existingNodes } from "./scaling-group-updates.ts";
 import { done, recordSet, recordDeleted, type Outcome, type Touched } from "./result-types.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: SCALING_GROUP_NODES_MAX });
 
 /** Marks nodes for removal by the cluster's current action, pending their deletion hooks. */
-const hold = ruleSince(
-  2,
+const hold = rule(
   { id: Uuid, action: Uuid, nodes: Nodes, destroys: Type.Boolean() },
   (state, { id, action, nodes, destroys }) => {
     const cluster = state.scalingGroups.get(id);
@@ -33,8 +32,7 @@ const hold = ruleSince(
 );
 
 /** Completes one pending group node removal, or all. A no-op if the action no longer locks the cluster. */
-const release = ruleSince(
-  2,
+const release = rule(
   { id: Uuid, action: Uuid, only: Type.Optional(Uuid) },
   (state, { id, action, only }, entry) => {
     const isSelected = (one: PendingNodeRemoval): boolean =>

@@ -4,12 +4,12 @@ import {
   SCALING_NAME_CHARS_MAX,
   FREE_FORM_CHARS_MAX,
   PROFILE_SPEC_CHARS_MAX,
-  specsMax,
+  SPECS_MAX,
 } from "#shared/registry/limits.ts";
 import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/profile-and-policy.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 
 export const ScalingName = Type.String({ minLength: 1, maxLength: SCALING_NAME_CHARS_MAX });
 const CreateFields = {
@@ -21,23 +21,20 @@ const CreateFields = {
   by: UserName,
 };
 
-const createProfile = ruleSince(
-  2,
+const createProfile = rule(
   { ...CreateFields, metadata: FreeForm },
-  ({ profiles, level }, { id, name, kind, spec, metadata, by }, { at }) => {
-    const specMax = level >= 3 ? PROFILE_SPEC_CHARS_MAX : FREE_FORM_CHARS_MAX;
+  ({ profiles }, { id, name, kind, spec, metadata, by }, { at }) => {
+    const specMax = PROFILE_SPEC_CHARS_MAX;
     const error = checkFreeFormSize({ spec }, specMax) ?? checkFreeFormSize({ metadata });
     if (error !== null) return error;
     if (profiles.has(id)) return refuse("elastic_refused", { reason: `there is a profile ${id} already` });
-    if (profiles.size >= specsMax(level))
-      return refuse("limit_reached", { what: "profiles", limit: specsMax(level) });
+    if (profiles.size >= SPECS_MAX) return refuse("limit_reached", { what: "profiles", limit: SPECS_MAX });
     profiles.set(id, { id, name, type: kind, spec, metadata, by, createdAt: at, updatedAt: null });
     return done([recordSet("profiles", id)]);
   },
 );
 
-const updateProfile = ruleSince(
-  2,
+const updateProfile = rule(
   { id: Uuid, name: Type.Optional(ScalingName), metadata: Type.Optional(FreeForm) },
   ({ profiles }, { id, name, metadata }, { at }) => {
     const existing = profiles.get(id);
@@ -54,7 +51,7 @@ const updateProfile = ruleSince(
   },
 );
 
-const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, scalingGroups, groupNodes }, { id }) => {
+const deleteProfile = rule({ id: Uuid }, ({ profiles, scalingGroups, groupNodes }, { id }) => {
   const users = [...scalingGroups.values(), ...groupNodes.values()];
   const isStable = scalingGroups.values().some(({ desiredState }) => desiredState?.stable?.profile === id);
   if (isStable || users.some(({ profile }) => profile === id))
@@ -63,28 +60,23 @@ const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, scalingGroups, gro
   return done([recordDeleted("profiles", id)]);
 });
 
-const createPolicy = ruleSince(
-  2,
-  CreateFields,
-  ({ policies, level }, { id, name, kind, spec, by }, { at }) => {
-    const error = checkFreeFormSize({ spec });
-    if (error !== null) return error;
-    if (policies.has(id)) return refuse("elastic_refused", { reason: `there is a policy ${id} already` });
-    if (policies.size >= specsMax(level))
-      return refuse("limit_reached", { what: "policies", limit: specsMax(level) });
-    policies.set(id, { id, name, type: kind, spec, by, createdAt: at, updatedAt: null });
-    return done([recordSet("policies", id)]);
-  },
-);
+const createPolicy = rule(CreateFields, ({ policies }, { id, name, kind, spec, by }, { at }) => {
+  const error = checkFreeFormSize({ spec });
+  if (error !== null) return error;
+  if (policies.has(id)) return refuse("elastic_refused", { reason: `there is a policy ${id} already` });
+  if (policies.size >= SPECS_MAX) return refuse("limit_reached", { what: "policies", limit: SPECS_MAX });
+  policies.set(id, { id, name, type: kind, spec, by, createdAt: at, updatedAt: null });
+  return done([recordSet("policies", id)]);
+});
 
-const renamePolicy = ruleSince(2, { id: Uuid, name: ScalingName }, ({ policies }, { id, name }, { at }) => {
+const renamePolicy = rule({ id: Uuid, name: ScalingName }, ({ policies }, { id, name }, { at }) => {
   const existing = policies.get(id);
   if (existing === undefined) return refuse("not_found", { what: `the policy ${id}` });
   policies.set(id, { ...existing, name, updatedAt: at });
   return done([recordSet("policies", id)]);
 });
 
-const deletePolicy = ruleSince(2, { id: Uuid }, ({ policies, scalingGroups }, { id }) => {
+const deletePolicy = rule({ id: Uuid }, ({ policies, scalingGroups }, { id }) => {
   for (const cluster of scalingGroups.values()) {
     if (cluster.policies.some(({ policy }) => policy === id))
       return refuse("elastic_in_use", { what: `the policy ${id}`, by: "some clusters" });

@@ -1,10 +1,9 @@
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { done, recordSet } from "./result-types.ts";
 
 /** Lets an instance or a scaling group run in a rehearsal. Does nothing in any other cluster. */
-const start = ruleSince(SINCE.rehearsal, { id: Uuid }, (state, { id }) => {
+const start = rule({ id: Uuid }, (state, { id }) => {
   const { cluster, instances, scalingGroups } = state;
   if (cluster?.rehearsal === undefined || cluster.rehearsal.started.includes(id)) return done([]);
   const started = [...cluster.rehearsal.started, id].filter(

@@ -1,13 +1,7 @@
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { ALL_RELEASES_CHARS_MAX, RELEASES_MAX } from "#shared/registry/limits.ts";
 import { releaseOf, type ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
-import {
-  contentOf,
-  isSameContent,
-  releaseId,
-  releasesOf,
-  storedReleasesOf,
-} from "#shared/registry/queries/releases.ts";
+import { contentOf, isSameContent, releaseId } from "#shared/registry/queries/release-content.ts";
+import { storedReleasesOf } from "#shared/registry/queries/releases.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupRelease, ReleaseCause } from "#shared/registry/records/group-release.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -15,8 +9,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { EntryContext } from "./define-command.ts";
 import { recordDeleted, recordSet, type Touched } from "./result-types.ts";
 
-// Keeps a scaling group's release history. Call these before the changed group is stored, and before its unused
-// profiles are removed: an older group's history is implied by those records.
+// Keeps a scaling group's release history.
 
 /** Until the cluster has this many groups, each gets the same share of `ALL_RELEASES_CHARS_MAX`. */
 const SHARES_MIN = 16;
@@ -151,8 +144,7 @@ function withinLimits({ scalingGroups }: RegistryState, history: History): Histo
 }
 
 function update(state: RegistryState, group: string, change: (history: History) => History) {
-  if (state.level < SINCE.releaseHistory) return [];
-  const before = releasesOf(state, state.scalingGroups.get(group));
+  const before = storedReleasesOf(state, group);
   const after = change(before);
   return after === before ? [] : store(state, group, after);
 }

@@ -17,11 +17,9 @@ import {
   type RoleChange,
 } from "#shared/registry/records/replica-set-primary.ts";
 import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { traitsOf } from "#shared/model/engine-kinds.ts";
 import { timelineOf } from "#shared/model/replication-positions.ts";
 
@@ -29,12 +27,11 @@ const Position = Nullable(Type.String({ maxLength: POSITION_CHARS_MAX }));
 const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
 const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
 const SetTerm = { replicaset: Uuid, term: Count };
-const Reason = newSince(4, Type.Optional(Type.String({ maxLength: ROLE_CHANGE_REASON_CHARS_MAX })));
+const Reason = Type.Optional(Type.String({ maxLength: ROLE_CHANGE_REASON_CHARS_MAX }));
 const SWITCHOVER_REASON = "it was chosen for the switchover";
 
 /** Requests that the primary stop accepting writes. `next` is promoted as soon as `master.released` arrives. */
-const release = ruleSince(
-  2,
+const release = rule(
   { ...SetTerm, next: Nullable(Uuid), version: Count, reason: Reason },
   (state, { replicaset, term, next, version, reason }, { index, at }) => {
     const existing = state.masters.get(replicaset);
@@ -53,55 +50,50 @@ const release = ruleSince(
  * Submitted by the primary's agent once the engine has stopped accepting writes, on request or by exiting. `position`
  * is its final replication position.
  */
-const released = ruleSince(
-  2,
-  { ...SetTerm, position: Position, reason: Reason },
-  (state, command, { index, at }) => {
-    const { replicaset, term, position, reason } = command;
-    const existing = state.masters.get(replicaset);
-    if (existing?.term !== term || existing.released) return staleTerm(replicaset);
-    // The successor needs a position to catch up to, and a newer configuration may have removed it from the set.
-    const canPromote =
-      position !== null && existing.next !== null && isEnabledMember(state, replicaset, existing.next);
-    const next = canPromote ? existing.next : null;
-    const former = existing.node ?? existing.former;
-    const host = next === null ? existing.host : hostOf(state, next);
-    const free = {
-      ...withoutLease(existing),
-      ...inheritSyncState(existing, next),
-      ...historyWith(
-        existing,
-        next === null
-          ? { at, node: existing.node, event: "demoted", reason }
-          : { at, node: next, event: "elected", reason: reason && SWITCHOVER_REASON },
-      ),
-      term: index,
-      former,
-      host,
-      next: null,
-      position,
-    };
-    if (next === null) {
-      const ended = existing.node === null ? {} : endedIn(state);
-      return done([put(state, { ...free, ...ended, node: null, released: true })]);
-    }
-    const { endedIn: _over, began: _former, ...serving } = free;
-    const staged = state.level < 3 ? [] : stageNewPrimary(state, replicaset, former, next);
-    return done([
-      put(state, {
-        ...serving,
-        ...nextTimeline(state, existing, next, position),
-        node: next,
-        released: false,
-      }),
-      ...staged,
-    ]);
-  },
-);
+const released = rule({ ...SetTerm, position: Position, reason: Reason }, (state, command, { index, at }) => {
+  const { replicaset, term, position, reason } = command;
+  const existing = state.masters.get(replicaset);
+  if (existing?.term !== term || existing.released) return staleTerm(replicaset);
+  // The successor needs a position to catch up to, and a newer configuration may have removed it from the set.
+  const canPromote =
+    position !== null && existing.next !== null && isEnabledMember(state, replicaset, existing.next);
+  const next = canPromote ? existing.next : null;
+  const former = existing.node ?? existing.former;
+  const host = next === null ? existing.host : hostOf(state, next);
+  const free = {
+    ...withoutLease(existing),
+    ...inheritSyncState(existing, next),
+    ...historyWith(
+      existing,
+      next === null
+        ? { at, node: existing.node, event: "demoted", reason }
+        : { at, node: next, event: "elected", reason: reason && SWITCHOVER_REASON },
+    ),
+    term: index,
+    former,
+    host,
+    next: null,
+    position,
+  };
+  if (next === null) {
+    const ended = existing.node === null ? {} : endedIn(state);
+    return done([put(state, { ...free, ...ended, node: null, released: true })]);
+  }
+  const { endedIn: _over, began: _former, ...serving } = free;
+  const staged = stageNewPrimary(state, replicaset, former, next);
+  return done([
+    put(state, {
+      ...serving,
+      ...nextTimeline(state, existing, next, position),
+      node: next,
+      released: false,
+    }),
+    ...staged,
+  ]);
+});
 
 /** Makes a node primary; it accepts writes once it reaches `position`. `term` is 0 for a set's first primary. */
-const grant = ruleSince(
-  2,
+const grant = rule(
   { ...SetTerm, node: Uuid, position: Position, version: Count, reason: Reason },
   (state, { replicaset, term, node, position, version, reason }, { index, at }) => {
     const existing = state.masters.get(replicaset);
@@ -139,12 +131,11 @@ const grant = ruleSince(
  * Submitted by the primary's agent before the first write, before an extended lease, and after one ends (`lease_ms`
  * null).
  */
-const serve = ruleSince(
-  2,
+const serve = rule(
   {
     ...SetTerm,
     lease_ms: Nullable(LeaseMs),
-    restarts: newSince(SINCE.restartNotice, Type.Optional(Type.Literal(true))),
+    restarts: Type.Optional(Type.Literal(true)),
   },
   (state, { replicaset, term, lease_ms: leaseMs, restarts }) => {
     const existing = state.masters.get(replicaset);
@@ -155,7 +146,7 @@ const serve = ruleSince(
 );
 
 /** Submitted by the primary's agent once the primary accepts writes. */
-const writes = ruleSince(3, SetTerm, (state, { replicaset, term }) => {
+const writes = rule(SetTerm, (state, { replicaset, term }) => {
   const existing = state.masters.get(replicaset);
   if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
   const { node, timeline } = existing;
@@ -165,15 +156,14 @@ const writes = ruleSince(3, SetTerm, (state, { replicaset, term }) => {
 });
 
 /** Submitted by the primary's agent whenever the set of in-sync replicas changes. */
-const synced = ruleSince(
-  3,
+const synced = rule(
   {
     ...SetTerm,
     nodes: Nodes,
     among: Nodes,
     began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })),
-    readiness: newSince(5, Type.Optional(Readiness)),
-    former_quorum: newSince(6, Type.Optional(Quorum)),
+    readiness: Type.Optional(Readiness),
+    former_quorum: Type.Optional(Quorum),
   },
   (state, { replicaset, term, nodes, among, began, readiness, former_quorum: formerQuorum }) => {
     const existing = state.masters.get(replicaset);
@@ -195,8 +185,7 @@ const synced = ruleSince(
  * Submitted by the agent of a node that has staged a backup to replace the set's data. No node accepts writes until
  * that node has loaded it, and the other nodes' data becomes invalid.
  */
-const restore = ruleSince(
-  3,
+const restore = rule(
   { replicaset: Uuid, node: Uuid, job: Count },
   (state, { replicaset, node, job }, { index }) => {
     if (!isEnabledMember(state, replicaset, node))
@@ -260,7 +249,7 @@ function historyWith(
 
 function endedIn(state: RegistryState): Pick<Primary, "endedIn"> {
   const version = appliedConfiguration(state)?.version;
-  return state.level < 3 || version === undefined ? {} : { endedIn: version };
+  return version === undefined ? {} : { endedIn: version };
 }
 
 /** A new primary's initial in-sync replicas are those of its predecessor, plus the predecessor itself. */

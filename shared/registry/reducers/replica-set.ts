@@ -14,15 +14,13 @@ import {
   type Refused,
   type Touched,
 } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { rule } from "./define-command.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { shardingFieldsIn, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { supportsSharding } from "#shared/registry/queries/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { findNodeByName, setOfNode } from "#shared/registry/queries/staged-configuration.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
@@ -31,61 +29,52 @@ const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 
 const NodeName = Type.String({ minLength: 1, maxLength: 512 });
 
 /** Optional fields of `ReplicaSet`. An absent field keeps its current value. */
-const DurabilityMode = newSince(3, Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")])));
-const Name = newSince(3, Type.Optional(Type.String({ pattern: SET_NAME })));
-const ReplicaCount = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })));
-const Port = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })));
+const DurabilityMode = Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")]));
+const Name = Type.Optional(Type.String({ pattern: SET_NAME }));
+const ReplicaCount = Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX }));
+const Port = Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 }));
 /** The replica set's read-only proxy port. Null removes it. */
-const ReadPort = newSince(
-  3,
-  Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()])),
-);
+const ReadPort = Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()]));
 /** A uid from `replicaset.reserve_uid`. If absent, the set keeps its uid or gets the next one. */
-const Uid = newSince(3, Type.Optional(Type.Integer({ minimum: 1 })));
-const Tls = newSince(4, Type.Optional(Type.Enum(["off", "optional", "required"])));
+const Uid = Type.Optional(Type.Integer({ minimum: 1 }));
+const Tls = Type.Optional(Type.Enum(["off", "optional", "required"]));
 /** The external Redis that a new replica set follows. Null ends that. */
-const Source = newSince(
-  4,
-  Type.Optional(Type.Union([Type.String({ minLength: 1, maxLength: 512 }), Type.Null()])),
-);
+const Source = Type.Optional(Type.Union([Type.String({ minLength: 1, maxLength: 512 }), Type.Null()]));
 export const SetSettings = {
   promise: DurabilityMode,
   name: Name,
   copies: ReplicaCount,
   /** Lasts until the set has another number of replicas. */
-  single_by_choice: newSince(SINCE.singleByChoice, Type.Optional(Type.Literal(true))),
+  single_by_choice: Type.Optional(Type.Literal(true)),
   port: Port,
   /** If absent, a private port stays private until its number changes. */
-  private_port: newSince(SINCE.privatePorts, Type.Optional(Type.Boolean())),
+  private_port: Type.Optional(Type.Boolean()),
   read_port: ReadPort,
   uid: Uid,
   tls: Tls,
   source: Source,
-  sharding: newSince(SINCE.shardingRoles, Type.Optional(ShardingRole)),
-  weight: newSince(SINCE.shardingRoles, Type.Optional(ShardWeight)),
+  sharding: Type.Optional(ShardingRole),
+  weight: Type.Optional(ShardWeight),
   /** Null returns to the hosts' setting. */
-  backup_interval_h: newSince(
-    SINCE.databaseBackupInterval,
-    Type.Optional(Type.Union([BackupInterval, Type.Null()])),
-  ),
+  backup_interval_h: Type.Optional(Type.Union([BackupInterval, Type.Null()])),
 };
 export type SetSettings = Static<Type.TObject<typeof SetSettings>>;
 const SetFields = { uuid: Uuid, nodes: Nodes, ...SetSettings };
 type SetFields = Static<Type.TObject<typeof SetFields>>;
 
-const createSet = ruleSince(2, SetFields, (state, command) => {
+const createSet = rule(SetFields, (state, command) => {
   const { uuid } = command;
   if (state.replicaSets.has(uuid)) return refuse("replicaset_exists", { replicaset: uuid });
   // The engine is unknown once the set's hosts are removed, and the set must not turn into a shard then.
-  const isExcluded = state.level >= SINCE.shardingRoles && !supportsSharding(command, enginesByUuid(state));
+  const isExcluded = !supportsSharding(command, enginesByUuid(state));
   return put(state, { ...(isExcluded && { sharding: "none" }), ...command });
 });
 
 /** Ends the replica set's exemption at once, without staging: see `keepsDirectWrites`. */
-export const DirectWrites = newSince(SINCE.directWrites, Type.Optional(Type.Literal(false)));
+export const DirectWrites = Type.Optional(Type.Literal(false));
 
 /** Updates a replica set, replacing its whole node list. */
-const updateSet = ruleSince(2, { ...SetFields, direct_writes: DirectWrites }, (state, command) => {
+const updateSet = rule({ ...SetFields, direct_writes: DirectWrites }, (state, command) => {
   const { uuid } = command;
   if (!state.replicaSets.has(uuid)) return refuse("replicaset_not_found", { replicaset: uuid });
   const outcome = put(state, command);
@@ -101,8 +90,7 @@ export function endDirectWrites(state: RegistryState, uuid: string): Touched[] {
 }
 
 /** Reserves the uid for a replica set about to be created, so that the API can return it immediately. */
-const reserveUid = ruleSince(
-  3,
+const reserveUid = rule(
   { uid: Type.Optional(Type.Integer({ minimum: 1, maximum: SET_UID_MAX })) },
   (state, command): Outcome<{ readonly uid: number }> => {
     const { uid = state.nextSetUid } = command;
@@ -115,13 +103,13 @@ const reserveUid = ruleSince(
   },
 );
 
-const deleteSet = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
+const deleteSet = rule({ uuid: Uuid }, (state, { uuid }) => {
   if (!state.replicaSets.delete(uuid)) return refuse("replicaset_not_found", { replicaset: uuid });
   return done([recordDeleted("replicaSets", uuid)]);
 });
 
 /** Stages a node as its replica set's primary, re-enabling it if it was `off`. */
-const switchPrimary = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, command) => {
+const switchPrimary = rule({ uuid: Uuid, node: NodeName }, (state, command) => {
   const [uuid, node] = [command.uuid, uuidOf(state, command.node)];
   const existing = state.replicaSets.get(uuid);
   if (existing === undefined) return refuse("replicaset_not_found", { replicaset: uuid });
@@ -135,7 +123,7 @@ const switchPrimary = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, comma
 });
 
 /** Adds a node to a replica set, or updates its role if already present. `master` makes it the new primary. */
-const addNode = ruleSince(2, { uuid: Uuid, node: NodeName, ...Role }, (state, command) => {
+const addNode = rule({ uuid: Uuid, node: NodeName, ...Role }, (state, command) => {
   const { uuid, master, off } = command;
   const node = uuidOf(state, command.node);
   const existing = state.replicaSets.get(uuid);

@@ -1,6 +1,5 @@
 import { Type } from "typebox";
 
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { awaitsCommand, ONE_OFF_STARTED } from "#shared/model/one-off-instances.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { COMMAND_RUNS_MAX, RUNS_KEPT } from "#shared/model/tasks.ts";
@@ -10,7 +9,7 @@ import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { Run } from "#shared/registry/records/task.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import { instanceRules } from "./instance.ts";
 import { done, recordDeleted, recordSet, refuse, type Refused, type Touched } from "./result-types.ts";
 
@@ -85,8 +84,7 @@ function refuseMoreCommands(state: RegistryState, { id, name }: Omit<Run["owner"
 }
 
 /** A user asks for a run of a task, or for an instance of a scaling group in which to run a command. */
-const request = ruleSince(
-  SINCE.tasks,
+const request = rule(
   { kind: Type.Enum(["task", "group"]), owner: Uuid },
   (state, { kind, owner: ownerId }, { at, by }) => {
     const found = (kind === "task" ? state.tasks : state.scalingGroups).get(ownerId);
@@ -99,7 +97,7 @@ const request = ruleSince(
   },
 );
 
-const stop = ruleSince(SINCE.tasks, { id: Count }, (state, { id }, entry) => {
+const stop = rule({ id: Count }, (state, { id }, entry) => {
   const run = state.runs.get(id);
   if (run === undefined) return refuse("not_found", { what: `the run ${id}` });
   const ending = { status: "stopped", reason: `stopped by ${entry.by}` } as const;
@@ -114,8 +112,7 @@ function seenRun(state: RegistryState, seen: { id: number; instance: string | nu
 const stale = (id: number): Refused => refuse("precondition_failed", { what: `the run ${id}` });
 
 /** The leader creates a pending run's instance. */
-const place = ruleSince(
-  SINCE.tasks,
+const place = rule(
   { id: Count, create: instanceRules["instance.create"].body },
   (state, { id, create }, entry) => {
     const run = seenRun(state, { id, instance: null });
@@ -128,7 +125,7 @@ const place = ruleSince(
 );
 
 /** The leader says why a run waits. It gives up the run's instance, provided that its host has not begun to start it. */
-const wait = ruleSince(SINCE.tasks, { ...Seen, reason: RunReason }, (state, command, entry) => {
+const wait = rule({ ...Seen, reason: RunReason }, (state, command, entry) => {
   const run = seenRun(state, command);
   const isUnstarted =
     command.instance === null ||
@@ -139,7 +136,7 @@ const wait = ruleSince(SINCE.tasks, { ...Seen, reason: RunReason }, (state, comm
 });
 
 /** The leader has seen a task's process, or a user attaches a command. */
-const start = ruleSince(SINCE.tasks, Seen, (state, command, { at }) => {
+const start = rule(Seen, (state, command, { at }) => {
   const run = seenRun(state, command);
   if (run?.status !== "starting") return stale(command.id);
   return done([
@@ -147,8 +144,7 @@ const start = ruleSince(SINCE.tasks, Seen, (state, command, { at }) => {
   ]);
 });
 
-const end = ruleSince(
-  SINCE.tasks,
+const end = rule(
   { ...Seen, exit_code: Nullable(Type.Integer()), reason: RunReason },
   (state, { exit_code: exitCode, reason, ...seen }, entry) => {
     const run = seenRun(state, seen);

@@ -24,23 +24,21 @@ import {
 } from "./scaling-group-updates.ts";
 import { done, refuse, recordDeleted, type Refused } from "./result-types.ts";
 import { ScalingName, checkFreeFormSize } from "./profile-and-policy.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { createNodeInstance } from "./group-node-instance.ts";
-import { countedNodesOf, isReconciled, ownsProfile } from "#shared/registry/queries/reconciled-groups.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
+import { countedNodesOf, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
-import { withStableRelease, withState } from "./desired-state-updates.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { withState } from "./desired-state-updates.ts";
+import { withStableRelease } from "./desired-state-updates.ts";
 
 const MaxSize = Type.Integer({ minimum: -1, maximum: SCALING_GROUP_NODES_MAX });
 const TimeoutS = Type.Integer({ minimum: 0, maximum: GROUP_TIMEOUT_S_MAX });
 const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: SCALING_GROUP_NODES_MAX });
 const ReasonText = Type.String({ maxLength: 1024 });
 
-const create = ruleSince(
-  2,
+const create = rule(
   {
     id: Uuid,
     name: ScalingName,
@@ -90,8 +88,7 @@ const create = ruleSince(
 );
 
 /** Locks a scaling group for an action; `force` preempts the current action. */
-const begin = ruleSince(
-  2,
+const begin = rule(
   {
     id: Uuid,
     action: Uuid,
@@ -111,7 +108,7 @@ const begin = ruleSince(
 );
 
 /** Unlocks a scaling group when its action ends, even by failing, and derives its status from its nodes. */
-const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { at }) => {
+const end = rule({ id: Uuid, action: Uuid }, (state, { id, action }, { at }) => {
   const existing = state.scalingGroups.get(id);
   if (existing?.action !== action) return done([]);
   const unlocked = { ...existing, action: null, working: 0, waiting: 0, updatedAt: at };
@@ -120,13 +117,12 @@ const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { a
 });
 
 /** Fails the enclosing job if the scaling group's action recorded a failure. */
-const conclude = ruleSince(2, { id: Uuid }, ({ scalingGroups }, { id }) => {
+const conclude = rule({ id: Uuid }, ({ scalingGroups }, { id }) => {
   const failure = scalingGroups.get(id)?.failure ?? null;
   return failure === null ? done([]) : refuse("elastic_refused", { reason: failure });
 });
 
-const set = ruleSince(
-  2,
+const set = rule(
   {
     id: Uuid,
     name: Type.Optional(ScalingName),
@@ -144,7 +140,7 @@ const set = ruleSince(
     if (existing === undefined) return clusterNotFound(id);
     if (profile !== undefined && !state.profiles.has(profile))
       return refuse("not_found", { what: `the profile ${profile}` });
-    const isUpdate = state.level >= SINCE.rollouts && profile !== undefined && profile !== existing.profile;
+    const isUpdate = profile !== undefined && profile !== existing.profile;
     const replaced = isUpdate ? state.profiles.get(existing.profile) : undefined;
     const next: ScalingGroup = {
       ...existing,
@@ -161,23 +157,22 @@ const set = ruleSince(
     };
     const error = checkFreeFormSize({ metadata, config }) ?? validateSizes(next);
     if (error !== null) return error;
-    const stored = isUpdate ? withProfileFromScript(state, existing, next) : next;
+    const stored = isUpdate && isReconciled(next) ? withStableRelease(state, next) : next;
     const released = isUpdate && isReconciled(stored) ? recordScriptedRelease(state, stored, entry) : [];
     return done([...released, putCluster(state, stored), ...refreshClusterStatus(state, id, at)]);
   },
 );
 
 /** Creates group nodes for the cluster's action or a concurrent one. Fails if `next_index` is outdated. */
-const grow = ruleSince(
-  2,
+const grow = rule(
   {
     id: Uuid,
     next_index: Count,
-    action: newSince(3, Type.Optional(Uuid)),
+    action: Type.Optional(Uuid),
     /** The profile that the new nodes' template derives from, if not the scaling group's. */
-    profile: newSince(3, Type.Optional(Uuid)),
+    profile: Type.Optional(Uuid),
     /** Preassigned ID of the first new group node. */
-    node: newSince(3, Type.Optional(Uuid)),
+    node: Type.Optional(Uuid),
     template: NodeTemplate,
     nodes: Type.Array(
       Type.Object({
@@ -235,7 +230,7 @@ const grow = ruleSince(
 );
 
 /** Adds existing standalone nodes to a scaling group. */
-const join = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
+const join = rule({ id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
   const existing = state.scalingGroups.get(id);
   if (existing === undefined) return clusterNotFound(id);
   const ids = [...new Set(nodes)];
@@ -252,7 +247,7 @@ const join = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { a
 });
 
 /** Detaches nodes from a scaling group; they keep running standalone. */
-const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
+const leave = rule({ id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
   const leaving = existingNodes(state, nodes);
   if (leaving.length === 0 || leaving.some(({ cluster }) => cluster !== id)) return stalePlan(id);
   const touched = leaving.map((node) => putNode(state, { ...node, cluster: null, index: -1, updatedAt: at }));
@@ -260,7 +255,7 @@ const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { 
 });
 
 /** Deletes a scaling group with its receivers and node removal records. Rejected while it has nodes. */
-const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
+const remove = rule({ id: Uuid }, (state, { id }) => {
   if (nodeCountOf(state, id) > 0) return refuse("elastic_refused", { reason: "Failed in deleting nodes." });
   const existing = state.scalingGroups.get(id);
   if (existing === undefined) return clusterNotFound(id);
@@ -278,15 +273,14 @@ const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   ]);
 });
 
-const attach = ruleSince(
-  2,
+const attach = rule(
   {
     id: Uuid,
     binding: Uuid,
     policy: Uuid,
     enabled: Type.Boolean(),
     address: Type.Optional(Address),
-    usesDefaultHosts: newSince(SINCE.defaultBalancerHosts, Type.Optional(Type.Literal(true))),
+    usesDefaultHosts: Type.Optional(Type.Literal(true)),
   },
   (state, { id, binding, policy, enabled, address, usesDefaultHosts }, { at }) => {
     const existing = state.scalingGroups.get(id);
@@ -308,7 +302,7 @@ const attach = ruleSince(
   },
 );
 
-const detach = ruleSince(2, { id: Uuid, policy: Uuid }, (state, { id, policy }, { at }) => {
+const detach = rule({ id: Uuid, policy: Uuid }, (state, { id, policy }, { at }) => {
   const existing = state.scalingGroups.get(id);
   if (existing === undefined) return clusterNotFound(id);
   const policies = existing.policies.filter((one) => one.policy !== policy);
@@ -316,8 +310,7 @@ const detach = ruleSince(2, { id: Uuid, policy: Uuid }, (state, { id, policy }, 
 });
 
 /** Enables or disables a scaling group's policy, or records that it just took part in a resize. */
-const setPolicy = ruleSince(
-  2,
+const setPolicy = rule(
   { id: Uuid, policy: Uuid, enabled: Type.Optional(Type.Boolean()), acted: Type.Optional(Type.Boolean()) },
   (state, { id, policy, enabled, acted = false }, { at }) => {
     const existing = state.scalingGroups.get(id);
@@ -352,18 +345,6 @@ function afterScript(state: RegistryState, cluster: ScalingGroup): ScalingGroup 
   const desired = Math.max(cluster.desired, countedNodesOf(state, cluster).length);
   const maxSize = cluster.maxSize < 0 ? -1 : Math.max(cluster.maxSize, desired);
   return withState({ ...cluster, desired, maxSize }, { revision: cluster.desiredState.revision + 1 });
-}
-
-/** A script sets a profile once that has proven to work. A cluster from the Senlin API stays one, whatever its profile. */
-function withProfileFromScript(
-  state: RegistryState,
-  before: ScalingGroup,
-  after: ScalingGroup,
-): ScalingGroup {
-  if (isReconciled(after)) return withStableRelease(state, after);
-  const isForeign =
-    state.level >= SINCE.reconciledGroups && !ownsProfile(state, before) && ownsProfile(state, after);
-  return isForeign ? { ...after, isScripted: true } : after;
 }
 
 export function clusterNotFound(id: string): Refused {

@@ -15,8 +15,7 @@ import { NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import {
   putGroup,
   removeUnusedSpecs,
@@ -33,7 +32,6 @@ import { done, type Outcome, type Touched } from "./result-types.ts";
 import { recordRolloutEnd, type RolloutEnd } from "./release-history.ts";
 import { changeableGroup } from "./scaling-group.ts";
 import { renewNodeInstance } from "./group-node-instance.ts";
-import { valuesSince } from "./level-gated-values.ts";
 
 // Applies what shared/scaling-groups/reconciler/reconcile-group.ts decides, by means of the commands that Senlin's actions use.
 
@@ -54,7 +52,7 @@ const GroupCommand = Type.Union([
   Type.Object({ do: Type.Enum(["drain", "mark"]), node: Uuid, due: Type.Optional(NodeDue) }),
   /** Has another host unpack the image of the node's next instance. */
   Type.Object({
-    do: valuesSince({ prepare: SINCE.preparedMoves }, Type.Enum(["prepare"])),
+    do: Type.Enum(["prepare"]),
     node: Uuid,
     host: Peer,
   }),
@@ -64,15 +62,14 @@ const GroupCommand = Type.Union([
 export type GroupCommand = Readonly<Static<typeof GroupCommand>>;
 
 /** One step of the reconciler. Refused if the group has changed since it was planned. */
-const step = ruleSince(
-  SINCE.reconciledGroups,
+const step = rule(
   {
     id: Uuid,
     revision: Count,
     commands: Type.Array(GroupCommand, { maxItems: 3 * SCALING_GROUP_NODES_MAX }),
     /** The template of the group's profile, if instances are created. */
     template: Type.Optional(NodeTemplate),
-    reason: valuesSince({ all_unhealthy: SINCE.groupBehavior }, Type.Enum([...GroupReason.enum])),
+    reason: Type.Enum([...GroupReason.enum]),
     detail: Type.Optional(Text),
     /** Why the change that jobs wait for has failed. */
     failure: Type.Optional(Text),
@@ -109,20 +106,15 @@ const step = ruleSince(
 );
 
 /** Asks the reconciler to take a node out of service, so that the action's job can move its instance. */
-const requestMove = ruleSince(
-  SINCE.reconciledGroups,
-  { node: Uuid, action: Uuid, to: Peer },
-  (state, { node: id, ...move }) => {
-    const node = state.groupNodes.get(id);
-    return done(
-      node === undefined ? [] : [putNode(state, { ...node, move }), ...voidPlannedSteps(state, node.cluster)],
-    );
-  },
-);
+const requestMove = rule({ node: Uuid, action: Uuid, to: Peer }, (state, { node: id, ...move }) => {
+  const node = state.groupNodes.get(id);
+  return done(
+    node === undefined ? [] : [putNode(state, { ...node, move }), ...voidPlannedSteps(state, node.cluster)],
+  );
+});
 
 /** Ends a move. The node serves again once it is healthy. `pinned_to` is the host that a user has chosen for it. */
-const finishMove = ruleSince(
-  SINCE.reconciledGroups,
+const finishMove = rule(
   { node: Uuid, action: Uuid, pinned_to: Type.Optional(Peer) },
   (state, { node: id, action, pinned_to: pinnedTo }, entry) => {
     const node = state.groupNodes.get(id);

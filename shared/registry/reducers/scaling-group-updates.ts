@@ -10,7 +10,6 @@ import { recordSet, type Outcome, type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { GROUP_NODES_TOPIC, SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */
@@ -48,7 +47,7 @@ export function putFailed(state: RegistryState, node: GroupNode, reason: string)
     work: null,
     status: "error",
     reason,
-    ...(state.level >= SINCE.reconciledGroups && { hasFailedWork: true }),
+    hasFailedWork: true,
   });
   const cluster = node.cluster === null ? undefined : state.scalingGroups.get(node.cluster);
   if (cluster?.action !== node.action || cluster.failure !== null) return [touched];
@@ -115,10 +114,8 @@ export function refreshClusterStatus(
     status,
     reason,
     createdAt,
-    ...(state.level >= SINCE.reconciledGroups && {
-      draining,
-      hasSpares: spares > 0 && count > existing.desired,
-    }),
+    draining,
+    hasSpares: spares > 0 && count > existing.desired,
   };
   const fields = ["working", "status", "reason", "draining", "hasSpares"] as const;
   return fields.every((field) => next[field] === existing[field]) ? [] : [putCluster(state, next)];

@@ -2,9 +2,7 @@ import { Type } from "typebox";
 
 import { GROUP_POLICIES_MAX } from "#shared/registry/limits.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
-import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import {
-  isAdoptable,
   isReconciled,
   isRunningScript,
   isSameHealth,
@@ -13,19 +11,13 @@ import {
   releaseOf,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
-import {
-  BEHAVIOR_FIELDS,
-  BehaviorField,
-  UpdateSettings,
-  WhenAllUnhealthy,
-  type Release,
-} from "#shared/registry/records/desired-state.ts";
+import { UpdateSettings, WhenAllUnhealthy, type Release } from "#shared/registry/records/desired-state.ts";
 import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { updateAddresses } from "./address-ports.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import {
   putGroup,
   removeUnusedSpecs,
@@ -36,16 +28,15 @@ import {
 } from "./desired-state-updates.ts";
 import { clusterNotFound, scalingGroupActionRules, validateSizes } from "./scaling-group-actions.ts";
 import { checkFreeFormSize, profileRules } from "./profile-and-policy.ts";
-import { putNode, runInstanceCommand } from "./scaling-group-updates.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { putNode } from "./scaling-group-updates.ts";
 import { done, refuse, type Done, type Refused, type Touched } from "./result-types.ts";
-import { GatedHttps, validateSite } from "./site-rules.ts";
+import { validateSite } from "./site-rules.ts";
 import { Health, HealthPath } from "#shared/model/health.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { relaxedSince } from "./level-gated-values.ts";
-import { contentOf, isSameContent, releasesOf } from "#shared/registry/queries/releases.ts";
+import { contentOf, isSameContent } from "#shared/registry/queries/release-content.ts";
+import { releasesOf } from "#shared/registry/queries/releases.ts";
 import { beginRelease } from "./release-history.ts";
-import { changeBackupIntervals, getsFirstDisks } from "./group-backups.ts";
+import { changeBackupIntervals } from "./group-backups.ts";
+import { Https } from "#shared/model/https.ts";
 
 // Users' changes of a native scaling group. Each only records the desired state, and that a job waits for it.
 // ./scaling-group-step.ts applies what the reconciler does about it.
@@ -63,27 +54,19 @@ const ACTIONS = {
 } as const;
 
 /** Creates a group or replaces its whole spec. The profiles and policies in `specs` are created unless they exist. */
-const define = ruleSince(
-  SINCE.reconciledGroups,
+const define = rule(
   {
     ...createCluster.body.properties,
     action: Uuid,
-    health: Nullable(
-      relaxedSince({ level: SINCE.healthMaps, what: "health as a map", before: HealthPath }, Health),
-    ),
+    health: Nullable(Health),
     /** The health check that the group has had so far through its load-balancing policy. */
     former_health: Type.Optional(HealthPath),
     update: UpdateSettings,
     exclusive: Type.Optional(Type.Literal(true)),
-    restart: newSince(SINCE.groupBehavior, Type.Optional(Type.Literal("on-failure"))),
-    auto_replace: newSince(SINCE.groupBehavior, Type.Optional(Type.Literal(false))),
-    when_all_unhealthy: newSince(SINCE.groupBehavior, Type.Optional(Type.Enum([...WhenAllUnhealthy.enum]))),
-    /** The fields that the group stops inheriting, because the spec names them. */
-    named: newSince(
-      SINCE.groupBehavior,
-      Type.Optional(Type.Array(BehaviorField, { maxItems: BEHAVIOR_FIELDS.length })),
-    ),
-    https: Type.Optional(GatedHttps),
+    restart: Type.Optional(Type.Literal("on-failure")),
+    auto_replace: Type.Optional(Type.Literal(false)),
+    when_all_unhealthy: Type.Optional(Type.Enum([...WhenAllUnhealthy.enum])),
+    https: Type.Optional(Https),
     policies: Type.Array(
       Type.Object({
         id: Uuid,
@@ -132,10 +115,8 @@ const define = ruleSince(
         https: _https,
         ...desiredState
       } = before.desiredState;
-      const { stable, inherited } = desiredState;
-      const setsDrainTimeout =
-        state.level >= SINCE.processFields && update.drain_timeout_s !== desiredState.update.drain_timeout_s;
-      const { former_health: formerHealth, named = [] } = command;
+      const { stable } = desiredState;
+      const { former_health: formerHealth } = command;
       const group = withState(
         {
           ...before,
@@ -153,13 +134,10 @@ const define = ruleSince(
         },
         {
           update,
-          ...(getsFirstDisks(state, before.profile, profile) && { hasNewDisks: true }),
-          ...(setsDrainTimeout && { stopsWithinDrain: true }),
           ...(command.exclusive && { isExclusive: true }),
           ...(command.restart && { restart: command.restart }),
           ...(command.auto_replace === false && { autoReplace: false }),
           ...(command.when_all_unhealthy && { whenAllUnhealthy: command.when_all_unhealthy }),
-          ...(inherited && { inherited: inherited.filter((field) => !named.includes(field)) }),
           ...(command.https && { https: command.https }),
           ...(formerHealth && {
             health: formerHealth,
@@ -189,19 +167,15 @@ const define = ruleSince(
     }),
 );
 
-const resize = ruleSince(
-  SINCE.reconciledGroups,
-  { ...Change, size: Count },
-  (state, { id, action, size }, entry) => {
-    const before = changeableGroup(state, id);
-    if ("ok" in before) return before;
-    const group = { ...before, desired: size };
-    return validateSizes(group) ?? done(request(state, group, { action, kind: "resize" }, entry));
-  },
-);
+const resize = rule({ ...Change, size: Count }, (state, { id, action, size }, entry) => {
+  const before = changeableGroup(state, id);
+  if ("ok" in before) return before;
+  const group = { ...before, desired: size };
+  return validateSizes(group) ?? done(request(state, group, { action, kind: "resize" }, entry));
+});
 
 /** Rolls out the desired release once more, so that all instances get the current secrets. */
-const restart = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }, entry) => {
+const restart = rule(Change, (state, { id, action }, entry) => {
   const group = changeableGroup(state, id);
   if ("ok" in group) return group;
   const release = { ...releaseOf(group), since: entry.index };
@@ -209,9 +183,8 @@ const restart = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }
 });
 
 /** Returns to the release `to`. The default is the stable one if a rollout is unfinished, and else the one before it. */
-const rollBack = ruleSince(
-  SINCE.reconciledGroups,
-  { ...Change, by: UserName, to: newSince(SINCE.releaseHistory, Type.Optional(Count)) },
+const rollBack = rule(
+  { ...Change, by: UserName, to: Type.Optional(Count) },
   (state, { id, action, by, to }, entry) => {
     const group = changeableGroup(state, id);
     if ("ok" in group) return group;
@@ -244,7 +217,7 @@ const rollBack = ruleSince(
 );
 
 /** Has the failed and stopped instances replaced, even if that discards their disks. */
-const recover = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }, entry) => {
+const recover = rule(Change, (state, { id, action }, entry) => {
   const group = changeableGroup(state, id);
   if ("ok" in group) return group;
   const marked = nodesOfCluster(state, id)
@@ -253,37 +226,12 @@ const recover = ruleSince(SINCE.reconciledGroups, Change, (state, { id, action }
   return done([...marked, ...request(state, group, { action, kind: "recover" }, entry)]);
 });
 
-/**
- * Submitted by the leader for a group from before `SINCE.reconciledGroups`. The group inherits its behavior, so its instances
- * stay as they are. Below `SINCE.groupBehavior`, where only a leader with 0.5.0 submits this, it gets the defaults instead.
- */
-const adopt = ruleSince(SINCE.reconciledGroups, { id: Uuid }, (state, { id }, entry) => {
-  const cluster = state.scalingGroups.get(id);
-  if (cluster === undefined || !isAdoptable(state, cluster)) return done([]);
-  const group = withDesiredState(cluster, { isStable: true });
-  if (state.level >= SINCE.groupBehavior)
-    return done(putGroup(state, withState(group, { inherited: [...BEHAVIOR_FIELDS] }), entry));
-  const nodes = nodesOfCluster(state, id).flatMap((node) => {
-    const instance = state.instances.get(node.instance);
-    const pinnedTo = instance && assignedHostOf(instance);
-    if (instance === undefined || !pinnedTo) return [];
-    // An instance that has exited cleanly stays down until it is started.
-    const mayHaveExited = node.status === "error" && instance.wanted === "up";
-    const started = mayHaveExited
-      ? runInstanceCommand(state, "instance.start", { uuid: instance.uuid }, entry)
-      : [];
-    return [...started, putNode(state, { ...node, pinnedTo })];
-  });
-  return done([...nodes, ...putGroup(state, group, entry)]);
-});
-
 export const scalingGroupRules = {
   "scalinggroup.define": define,
   "scalinggroup.resize": resize,
   "scalinggroup.restart": restart,
   "scalinggroup.roll_back": rollBack,
   "scalinggroup.recover": recover,
-  "scalinggroup.adopt": adopt,
 };
 
 export function changeableGroup({ scalingGroups }: RegistryState, id: string): ReconciledGroup | Refused {

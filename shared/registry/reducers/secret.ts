@@ -5,15 +5,13 @@ import { ENCRYPTED_SECRET_CHARS_MAX, REFUSAL_NAMES_MAX, SECRETS_MAX } from "#sha
 import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
 import { Count } from "#shared/registry/records/shared-field-schemas.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse } from "./result-types.ts";
 
 export const Ciphertext = Type.String({ maxLength: ENCRYPTED_SECRET_CHARS_MAX, pattern: "^[\\w.-]+$" });
 
 /** Encryption is deterministic, so setting the same value again changes nothing. */
-const setSecret = ruleSince(
-  SINCE.secrets,
+const setSecret = rule(
   { name: SecretName, ciphertext: Ciphertext },
   ({ secrets }, { name, ciphertext }, { at, by }) => {
     if (secrets.get(name)?.ciphertext === ciphertext) return done([]);
@@ -24,7 +22,7 @@ const setSecret = ruleSince(
   },
 );
 
-const removeSecret = ruleSince(SINCE.secrets, { name: SecretName }, (state, { name }) => {
+const removeSecret = rule({ name: SecretName }, (state, { name }) => {
   if (!state.secrets.has(name)) return refuse("not_found", { what: `the secret ${name}` });
   const users = usersOfSecrets(state).get(name);
   if (users !== undefined) {
@@ -36,8 +34,7 @@ const removeSecret = ruleSince(SINCE.secrets, { name: SecretName }, (state, { na
 });
 
 /** Stores a secret under the active key after a rotation, unless it has changed since the record version `as_of`. */
-const reencryptSecret = ruleSince(
-  SINCE.secrets,
+const reencryptSecret = rule(
   { name: SecretName, ciphertext: Ciphertext, as_of: Count },
   (state, { name, ciphertext, as_of }) => {
     const existing = state.secrets.get(name);

@@ -23,7 +23,7 @@ import {
   type Outcome,
   type Touched,
 } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ minLength: 1, maxLength: SERVICE_CLUSTER_TEXT_CHARS_MAX });
@@ -33,8 +33,7 @@ const TextOrNull = Type.Union([Type.String({ maxLength: SERVICE_CLUSTER_TEXT_CHA
  * Submitted by the leader with the hosts of each service cluster. Creates unknown clusters and deletes empty ones,
  * unless they have operator settings, so that an accidentally removed service returns unchanged.
  */
-const report = ruleSince(
-  2,
+const report = rule(
   {
     clusters: Type.Array(
       Type.Object({ name: Name, binary: Name, hosts: Type.Array(Count, { maxItems: MEMBERS_MAX }) }),
@@ -67,17 +66,16 @@ const report = ruleSince(
   },
 );
 
-const enable = ruleSince(2, { id: Count }, (state, { id }, { at }) =>
+const enable = rule({ id: Count }, (state, { id }, { at }) =>
   change(state, id, { disabled: false, disabledReason: null, changedAt: at }),
 );
 
 /** Disables a service cluster: it gets no new placements, and each host runs its services' `on_disable`. */
-const disable = ruleSince(2, { id: Count, reason: TextOrNull }, (state, { id, reason }, { at }) =>
+const disable = rule({ id: Count, reason: TextOrNull }, (state, { id, reason }, { at }) =>
   change(state, id, { disabled: true, disabledReason: reason, changedAt: at }),
 );
 
-const set = ruleSince(
-  2,
+const set = rule(
   {
     id: Count,
     replication_status: Type.Optional(TextOrNull),

@@ -6,8 +6,7 @@ import { SettingName, SettingValue } from "#shared/model/settings.ts";
 import { SETTINGS_MAX, SETTINGS_REVISIONS_MAX } from "#shared/registry/limits.ts";
 import { describeScope, settingId, settingsHistory } from "#shared/registry/queries/settings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse } from "./result-types.ts";
 
 const Change = Type.Object({
@@ -17,8 +16,7 @@ const Change = Type.Object({
 });
 
 /** Sets and unsets settings as one revision. Values that are already in place create none. */
-const changeSettings = ruleSince(
-  SINCE.settings,
+const changeSettings = rule(
   { changes: Type.Array(Change, { maxItems: SETTINGS_MAX }) },
   (state, command, { at, by }) => {
     const unknown = command.changes.find(({ scope }) => describeScope(state, scope) === null);

@@ -1,11 +1,10 @@
 import { Type } from "typebox";
 
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { RebalancerOptions } from "#shared/model/sharding.ts";
 import { appliedContent } from "#shared/registry/queries/database-config.ts";
 import { addVersion, checkApplicable } from "./database-config.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { done, recordSet } from "./result-types.ts";
 import { SHARDING, shardingAfter, ShardingSettings } from "./sharding.ts";
 
@@ -24,8 +23,7 @@ const RebalancerChange = Type.Unsafe<{
  * Publishes a version that differs from the applied one only in the given sharding settings, and copies those into the
  * draft. Turns sharding on if it is off.
  */
-const changeSharding = ruleSince(
-  SINCE.databaseChanges,
+const changeSharding = rule(
   { ...ShardingSettings, rebalancer: Type.Optional(RebalancerChange) },
   (state, change, { at }) => {
     const applied = appliedContent(state);

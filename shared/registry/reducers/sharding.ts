@@ -14,9 +14,7 @@ import type { Configuration } from "#shared/registry/records/database-config.ts"
 import { InitialBuckets, type Sharding } from "#shared/registry/records/sharding.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { ruleSince } from "./define-command.ts";
-import { newSince } from "./level-gated-fields.ts";
+import { rule } from "./define-command.ts";
 import { done, recordSet, refuse, type Touched } from "./result-types.ts";
 
 /** Key of the single sharding record. */
@@ -28,12 +26,9 @@ export const ShardingSettings = {
   bucket_count: Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX })),
   /** Confirms that data sharded with a different bucket count has been deleted. */
   force: Type.Optional(Type.Boolean()),
-  rebalancer: newSince(SINCE.shardingRoles, Type.Optional(RebalancerOptions)),
+  rebalancer: Type.Optional(RebalancerOptions),
   /** An empty text removes the application. */
-  application: newSince(
-    SINCE.shardingRoles,
-    Type.Optional(Type.String({ maxLength: APPLICATION_CHARS_MAX })),
-  ),
+  application: Type.Optional(Type.String({ maxLength: APPLICATION_CHARS_MAX })),
 };
 
 /** Null resets a rebalancer option. */
@@ -64,11 +59,10 @@ export function shardingAfter(
 }
 
 /** Stages sharding. An absent field keeps its value. */
-const setSharding = ruleSince(
-  2,
+const setSharding = rule(
   {
     ...ShardingSettings,
-    weights: newSince(SINCE.shardingRoles, Type.Optional(Weights)),
+    weights: Type.Optional(Weights),
   },
   (state, command) => {
     const existing = state.shardings.get(SHARDING);
@@ -91,8 +85,7 @@ const setSharding = ruleSince(
  * Records which shard creates which buckets; with no ranges, that the buckets exist already. Only the first such
  * command counts, and only if the configuration `version` that it was planned for is still applied.
  */
-const bootstrap = ruleSince(
-  SINCE.shardingRoles,
+const bootstrap = rule(
   { version: Count, ranges: Type.Array(InitialBuckets, { maxItems: NODES_MAX }) },
   (state, { version, ranges }) => {
     const { cluster } = state;
@@ -106,7 +99,7 @@ const bootstrap = ruleSince(
 );
 
 /** Records that a shard has its initial buckets. It never creates them again, even if it loses its data. */
-const bootstrapped = ruleSince(SINCE.shardingRoles, { replicaset: Uuid }, (state, { replicaset }) => {
+const bootstrapped = rule({ replicaset: Uuid }, (state, { replicaset }) => {
   const { cluster } = state;
   if (cluster?.bucketBootstrap === undefined) return done([]);
   const pending = cluster.bucketBootstrap.pending.filter((one) => one.replicaset !== replicaset);

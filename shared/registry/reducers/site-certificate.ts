@@ -13,8 +13,7 @@ import { acmeAccountOf, challengeThumbprintOf } from "#shared/registry/queries/s
 import { Count, Timestamp } from "#shared/registry/records/shared-field-schemas.ts";
 import { ACME_ACCOUNT_ID, type SiteCertificate } from "#shared/registry/records/site-certificate.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
 import { Ciphertext } from "./secret.ts";
 
@@ -30,8 +29,7 @@ const Thumbprint = Type.String({ pattern: "^[\\w-]{43}$" });
 const ATTEMPT = { name: Name, attempt: Count, thumbprint: Thumbprint, at: Timestamp };
 
 /** Replaces the account, and discards its orders and failures. Certificates stay in use until they are replaced. */
-const setAccount = ruleSince(
-  SINCE.sites,
+const setAccount = rule(
   {
     directory: Url,
     thumbprint: Thumbprint,
@@ -54,8 +52,7 @@ const setAccount = ruleSince(
 );
 
 /** Records which names sites need. It adds no more than the table has room for. */
-const trackNames = ruleSince(
-  SINCE.sites,
+const trackNames = rule(
   { used: Names, unused: Names, dropped: Names, at: Timestamp },
   (state, { used, unused, dropped, at }) => {
     const { siteCertificates: records } = state;
@@ -77,21 +74,16 @@ const trackNames = ruleSince(
 );
 
 /** Records whether the key that decrypts a name's certificate or order is lost. Such an order cannot be finalized. */
-const markKey = ruleSince(
-  SINCE.sites,
-  { name: Name, is_lost: Type.Boolean() },
-  (state, { name, is_lost }) => {
-    const record = state.siteCertificates.get(name);
-    if (record === undefined) return done([]);
-    const { isKeyLost: _isKeyLost, ...found } = record;
-    const { order: _order, ...withoutOrder } = found;
-    return done([store(state, is_lost ? { ...withoutOrder, isKeyLost: true } : found)]);
-  },
-);
+const markKey = rule({ name: Name, is_lost: Type.Boolean() }, (state, { name, is_lost }) => {
+  const record = state.siteCertificates.get(name);
+  if (record === undefined) return done([]);
+  const { isKeyLost: _isKeyLost, ...found } = record;
+  const { order: _order, ...withoutOrder } = found;
+  return done([store(state, is_lost ? { ...withoutOrder, isKeyLost: true } : found)]);
+});
 
 /** Records a new order. If two leaders have each placed one, only the first is accepted, and so finalized. */
-const recordOrder = ruleSince(
-  SINCE.sites,
+const recordOrder = rule(
   { ...ATTEMPT, url: Url, ciphertext: Ciphertext },
   (state, { url, ciphertext, at, ...attempt }) => {
     const { account, record } = currentAttempt(state, attempt) ?? {};
@@ -103,8 +95,7 @@ const recordOrder = ruleSince(
   },
 );
 
-const recordCertificate = ruleSince(
-  SINCE.sites,
+const recordCertificate = rule(
   { ...ATTEMPT, ciphertext: Ciphertext, expires_at: Timestamp },
   (state, { ciphertext, expires_at, at, ...attempt }) => {
     const current = currentAttempt(state, attempt);
@@ -121,8 +112,7 @@ const recordCertificate = ruleSince(
 );
 
 /** Unless the order has ended, the next attempt resumes it. One that has ended counts as a failed validation. */
-const recordFailure = ruleSince(
-  SINCE.sites,
+const recordFailure = rule(
   {
     ...ATTEMPT,
     reason: Type.String({ maxLength: ACME_REASON_CHARS_MAX }),
@@ -144,15 +134,14 @@ const recordFailure = ruleSince(
   },
 );
 
-const requestRetry = ruleSince(SINCE.sites, { name: Name }, (state, { name }) => {
+const requestRetry = rule({ name: Name }, (state, { name }) => {
   const record = state.siteCertificates.get(name);
   if (record?.failure === undefined || record.failure.isRetryRequested) return done([]);
   return done([store(state, { ...record, failure: { ...record.failure, isRetryRequested: true } })]);
 });
 
 /** Replaces the ciphertext `from` after a key rotation, if the name's record, or without a name the account, has it. */
-const reencrypt = ruleSince(
-  SINCE.sites,
+const reencrypt = rule(
   { name: Type.Union([Name, Type.Null()]), from: Ciphertext, to: Ciphertext },
   (state, { name, from, to: ciphertext }) => {
     const account = acmeAccountOf(state);

@@ -1,14 +1,7 @@
-import { Https, SingleHostHttps } from "#shared/model/https.ts";
+import { Https } from "#shared/model/https.ts";
 import { whySiteIsTaken } from "#shared/registry/queries/sites.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
-import { relaxedSince } from "./level-gated-values.ts";
 import { refuse, type Refused } from "./result-types.ts";
-
-export const GatedHttps = relaxedSince(
-  { level: SINCE.sites, what: "this form of https", before: SingleHostHttps },
-  Https,
-);
 
 /** Refuses a site whose secret is missing, or whose requests another site gets. */
 export function validateSite(state: RegistryState, id: string, https: Https | undefined): Refused | null {

@@ -4,7 +4,7 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import { REFUSAL_NAMES_MAX, TAG_CHARS_MAX, TAGS_MAX } from "#shared/registry/limits.ts";
 import { groupByUuid } from "#shared/registry/queries/host-groups.ts";
 import { done, refuse, type Outcome, type Refused } from "./result-types.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The schema is loose so that the reducer validates tags, and a job can fail with that error. */
@@ -17,7 +17,7 @@ const Tagged = { of: TargetKind, id: Type.String({ maxLength: 128 }) };
 /** Ganeti's tag syntax. */
 const TAG = /^[\w.+*/:@-]+$/;
 
-const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, entry) =>
+const addTags = rule({ ...Tagged, tags: Tags }, (state, { of, id, tags }, entry) =>
   change(state, { of, id }, entry, (existing) => {
     for (const tag of tags) {
       const rule = tag.length > TAG_CHARS_MAX ? "length" : TAG.test(tag) ? null : "characters";
@@ -30,7 +30,7 @@ const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }
   }),
 );
 
-const removeTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, entry) =>
+const removeTags = rule({ ...Tagged, tags: Tags }, (state, { of, id, tags }, entry) =>
   change(state, { of, id }, entry, (existing) => {
     const missing = [...new Set(tags)].filter((tag) => !existing.includes(tag)).toSorted(byText);
     const truncated = missing.slice(0, REFUSAL_NAMES_MAX).map((tag) => tag.slice(0, TAG_CHARS_MAX));

@@ -1,7 +1,6 @@
 import { Type, type Static } from "typebox";
 
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { TASKS_MAX } from "#shared/model/tasks.ts";
@@ -11,7 +10,7 @@ import { Count, Timestamp, Uuid } from "#shared/registry/records/shared-field-sc
 import { isActiveRun } from "#shared/lib/run-status.ts";
 import { TASK_DEFINITION, type Task } from "#shared/registry/records/task.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { ruleSince, type EntryContext } from "./define-command.ts";
+import { rule, type EntryContext } from "./define-command.ts";
 import { checkFreeFormSize } from "./profile-and-policy.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
 import { addRun, endRun, putRun, refuseOverlap, RunReason } from "./run.ts";
@@ -23,7 +22,7 @@ const PERIODS_MAX = 8;
 const Missed = Type.Object({ due_at: Timestamp, count: Count, reason: RunReason });
 
 /** Creates or changes the task with this name. A run that has its instance keeps the former definition. */
-const define = ruleSince(SINCE.tasks, { id: Uuid, ...TASK_DEFINITION }, (state, command, { at }) => {
+const define = rule({ id: Uuid, ...TASK_DEFINITION }, (state, command, { at }) => {
   const { id, name, template, schedule, timeZone, timeoutS } = command;
   const existing = taskNamed(state, name);
   if (existing === undefined && state.tasks.has(id)) return refuse("precondition_failed", { what: name });
@@ -45,7 +44,7 @@ const define = ruleSince(SINCE.tasks, { id: Uuid, ...TASK_DEFINITION }, (state, 
 });
 
 /** Deletes a task with its runs, and stops the one that is active. */
-const remove = ruleSince(SINCE.tasks, { id: Uuid }, (state, { id }, entry) => {
+const remove = rule({ id: Uuid }, (state, { id }, entry) => {
   if (!state.tasks.delete(id)) return refuse("not_found", { what: `the task ${id}` });
   const touched = runsOf(state, id).flatMap((run) => {
     const ended = isActiveRun(run) ? endRun(state, run, { status: "stopped", reason: "" }, entry) : [];
@@ -56,8 +55,7 @@ const remove = ruleSince(SINCE.tasks, { id: Uuid }, (state, { id }, entry) => {
 });
 
 /** The leader moves a task's cursor, and says what became of the occurrences that it passes. */
-const advance = ruleSince(
-  SINCE.tasks,
+const advance = rule(
   {
     id: Uuid,
     /** What the leader has seen, so that a deposed leader's late command is refused. */

@@ -6,10 +6,9 @@ import { objectsCreatedBy } from "#shared/registry/queries/objects-created-by-us
 import { tokensById } from "#shared/registry/queries/join-tokens.ts";
 import { Count, UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { deleteLoginTokens } from "./login-token.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { deleteJoinTokens } from "./join-token.ts";
 
 /**
@@ -17,8 +16,7 @@ import { deleteJoinTokens } from "./join-token.ts";
  * one log entry so that nothing is created in between. Members stay, as they may hold needed data; jobs are canceled by
  * separate commands.
  */
-const revoke = ruleSince(
-  SINCE.origins,
+const revoke = rule(
   {
     name: UserName,
     since: Count,

@@ -7,24 +7,18 @@ import { originOf } from "#shared/registry/queries/objects-created-by-user.ts";
 import { tokensById } from "#shared/registry/queries/join-tokens.ts";
 import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
-import { valuesSince } from "./level-gated-values.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
-import { rule, ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { deleteJoinTokens } from "./join-token.ts";
 import { Nullable } from "#shared/model/nullable.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { DeployScope, objectsIn, storedScopeOf, UserRole } from "#shared/model/user-roles.ts";
-import { newSince } from "./level-gated-fields.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });
 
-const Role = valuesSince(
-  { operator: SINCE.operators, deployer: SINCE.deployers },
-  Type.Enum([...UserRole.enum]),
-);
+const Role = Type.Enum([...UserRole.enum]);
 /** Replaces a deployer's objects. */
-const Deploys = newSince(SINCE.deployers, Type.Optional(Type.With(DeployScope, {})));
+const Deploys = Type.Optional(Type.With(DeployScope, {}));
 
 const ROLE_PHRASES = { operator: "an operator", deployer: "a deployer", viewer: "a viewer" };
 
@@ -41,10 +35,7 @@ const Update = { ...NewUser, role: Type.Optional(Role), verifier: Type.Optional(
 const createUser = rule(NewUser, (state, command, { at, by }) => {
   const { name, role, deploys, verifier, display_name = "", email_alerts = false } = command;
   if (deploys !== undefined && role !== "deployer") return refuseScope();
-  const same =
-    state.level < 2
-      ? state.users.get(name)
-      : [...state.users.values()].find((one) => areEquivalentNames(one.name, name));
+  const same = [...state.users.values()].find((one) => areEquivalentNames(one.name, name));
   if (same !== undefined) return refuse("user_exists", { name: same.name });
   if (state.users.size >= USERS_MAX) return refuse("limit_reached", { what: "users", limit: USERS_MAX });
   const uid = state.nextUserUid;
@@ -59,7 +50,7 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
     passwordAt: at,
     displayName: display_name,
     emailAlerts: email_alerts,
-    ...(state.level < SINCE.origins ? {} : { from: originOf(state, by, at) }),
+    from: originOf(state, by, at),
   });
   return done([recordSet("users", name)], { uid });
 });
@@ -92,7 +83,7 @@ const updateUser = rule(Update, (state, command, { at, by }) => {
   const grantsAccess = verifier !== undefined || isRaised(existing, rights);
   const changed: User = {
     ...kept,
-    ...(grantsAccess && by !== name && state.level >= SINCE.origins ? { from: originOf(state, by, at) } : {}),
+    ...(grantsAccess && by !== name ? { from: originOf(state, by, at) } : {}),
     ...rights,
     verifier: verifier ?? existing.verifier,
     passwordAt: verifier === undefined ? existing.passwordAt : at,
@@ -125,8 +116,7 @@ const NO_PASSWORD: PasswordVerifier = {
 };
 
 /** Sets a user's role, or deletes the user if it is null. A new user has no password, so jobs may hold this command. */
-const declareUser = ruleSince(
-  4,
+const declareUser = rule(
   { name: UserName, role: Nullable(Role), deploys: Deploys },
   (state, { name, role, deploys }, entry) => {
     const scope = deploys && { deploys };

@@ -6,13 +6,12 @@ import { FreeForm } from "#shared/registry/records/profile-and-policy.ts";
 import { ReceiverKind } from "#shared/registry/records/webhook-receiver.ts";
 import { done, refuse, recordSet, recordDeleted } from "./result-types.ts";
 import { ScalingName, checkFreeFormSize } from "./profile-and-policy.ts";
-import { ruleSince } from "./define-command.ts";
+import { rule } from "./define-command.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
 const ActionName = Type.String({ pattern: "^CLUSTER_[A-Z_]{1,64}$" });
 
-const create = ruleSince(
-  2,
+const create = rule(
   {
     key: Uuid,
     id: Uuid,
@@ -39,8 +38,7 @@ const create = ruleSince(
   },
 );
 
-const update = ruleSince(
-  2,
+const update = rule(
   {
     key: Uuid,
     name: Type.Optional(ScalingName),
@@ -63,7 +61,7 @@ const update = ruleSince(
   },
 );
 
-const remove = ruleSince(2, { key: Uuid }, ({ receivers }, { key }) => {
+const remove = rule({ key: Uuid }, ({ receivers }, { key }) => {
   if (!receivers.delete(key)) return refuse("not_found", { what: `the receiver ${key}` });
   return done([recordDeleted("receivers", key)]);
 });

@@ -5,7 +5,6 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { ScalingGroup, ScalingGroupStatus } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 
 // Builds the steps of scaling group actions. An action makes its registry changes in one log entry, then waits until the
@@ -35,7 +34,7 @@ export function deleteNodeCommands(
   isForced: boolean,
   retains = false,
 ): readonly Command[] {
-  const retain = retains && clusterView.registry.level >= SINCE.retainedFiles;
+  const retain = retains;
   const isLost = ({ instance }: GroupNode): boolean => {
     const known = clusterView.registry.instances.get(instance);
     const peer = known === undefined ? null : assignedHostOf(known);

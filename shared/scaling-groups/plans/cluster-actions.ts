@@ -24,7 +24,6 @@ import { preparationSteps, recreateCommands } from "./recreate-nodes.ts";
 import { rolloutSteps } from "./rollout.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 
 /** Time limit for updated nodes to be active again before the next batch is updated. */
@@ -103,7 +102,7 @@ export function updatePlan(
   }
   const maxSize = Math.ceil(nodes.length / ROLLING_BATCHES);
   const policies = effectivePolicies(registry, cluster);
-  const isRollout = registry.level >= SINCE.rollouts && (rolling || policies.balancing !== null);
+  const isRollout = rolling || policies.balancing !== null;
   const batches =
     policies.batches ?? (isRollout ? { minInService: 0, maxSize, pauseS: ROLLING_PAUSE_S } : null);
   const groups = batches === null ? [nodes] : batchesOf(nodes, batches);

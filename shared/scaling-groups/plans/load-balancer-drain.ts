@@ -5,11 +5,8 @@ import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { commands, pauseSteps, type PlanContext } from "./action-steps.ts";
 import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
-/** Below `SINCE.reconciledGroups`, the time that load-balanced nodes get to finish their requests. */
-const DRAIN_S = 2;
 /** The leader ends a drain when its time is up. A job waits this much longer for that. */
 const DRAIN_MARGIN_S = 5;
 /** Time that load balancers get to add a node before another is drained. */
@@ -31,7 +28,6 @@ export function untilDrained(
   cluster: ScalingGroup,
   graceS = 0,
 ): readonly StepSpec[] {
-  if (registry.level < SINCE.reconciledGroups) return pauseSteps(Math.max(graceS, DRAIN_S));
   const conditions = [
     {
       topic: SCALING_GROUPS_TOPIC,

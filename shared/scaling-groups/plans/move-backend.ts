@@ -14,7 +14,6 @@ import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Condition } from "#shared/registry/records/job.ts";
 import { splitPreparation } from "#shared/instances/image-preparation.ts";
 import { groupStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { GROUP_NODES_TOPIC, SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
 /** How long a spare's host may take to fetch its image and start it. */
@@ -35,7 +34,7 @@ export function movePlan(context: PlanContext, order: MoveOrder): Plan {
   const cluster = registry.scalingGroups.get(node?.cluster ?? "");
   const profile = registry.profiles.get(node?.profile ?? "");
   const target = restartHostIn(plain);
-  if (!node || !cluster || !profile || target === undefined || registry.level < SINCE.rollouts) return plain;
+  if (!node || !cluster || !profile || target === undefined) return plain;
   if (isReconciled(cluster))
     return reconciledMove(context, { group: cluster, node }, { order, plain, target });
   if (node.status !== "active" || balancingOf(registry, cluster.id) === null) return plain;

@@ -4,7 +4,6 @@ import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies, type HealthPolicy } from "#shared/scaling-groups/effective-policies.ts";
 import {
   clusterSteps,
@@ -20,7 +19,6 @@ import { recreateCommands } from "./recreate-nodes.ts";
 import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-instances.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 import { countedNodesOf } from "#shared/registry/queries/reconciled-groups.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 type NewNode = Pick<CommandOf<"elasticnode.create">, "id" | "name" | "role" | "metadata" | "by">;
 
@@ -41,15 +39,6 @@ export function createNodePlan(context: PlanContext, node: NewNode, profile: Pro
     place,
   };
   return nodeSteps(node.id, NODE_TIMEOUT_S, create);
-}
-
-/** Returns a new cluster node's ID: the given one if the rules level allows, otherwise the one the reducer derives. */
-export function newNodeIdOf(
-  { level }: Pick<RegistryState, "level">,
-  cluster: ScalingGroup,
-  given: string,
-): string {
-  return level >= SINCE.chosenNodeIds ? given : derivedNodeIdOf(cluster);
 }
 
 function derivedNodeIdOf({ id, nextIndex }: ScalingGroup): string {
@@ -76,8 +65,7 @@ export function createNodeInGroupPlan(
   const growth = planNewInstances(context.clusterView, profile, 1, { nodes, policies });
   if (typeof growth === "string") return failureSteps(policyFailure(growth));
   const isConcurrent = cluster.action !== null;
-  const hasOwnProfile =
-    profile.id !== cluster.profile && context.clusterView.registry.level >= SINCE.nodeProfiles;
+  const hasOwnProfile = profile.id !== cluster.profile;
   const overrides = {
     ...(isConcurrent && { action: context.action }),
     ...(hasOwnProfile && { profile: profile.id }),

@@ -1,7 +1,6 @@
 import { isPreparable, PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { DISK_TASK_TIMEOUT_MS } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
@@ -57,8 +56,7 @@ export function preparationSteps(
 ): readonly StepSpec[] {
   const recreations = all.filter((one) => one.type === "elasticnode.recreate");
   const { template } = recreations[0] ?? {};
-  if (template === undefined || registry.level < SINCE.preparedMoves || !isPreparable(registry, template))
-    return [];
+  if (template === undefined || !isPreparable(registry, template)) return [];
   const hosts = new Set(recreations.flatMap(({ nodes }) => nodes.flatMap(({ place }) => place.host ?? [])));
   const tasks = [...hosts].map((peer) => ({ peer, params: { image: template.system } }));
   return tasks.length === 0

@@ -14,6 +14,7 @@ import type { NodeTemplate } from "#shared/registry/records/instance-template.ts
 import type { RegistryState } from "#shared/registry/state.ts";
 import { STEP_SIZE, type GroupSpec } from "./reconcile-group.ts";
 import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
+import { stopsFirst } from "#shared/registry/level-6/readers.ts";
 
 /** By default, a rollout has this many batches. */
 const BATCHES = 4;
@@ -28,7 +29,7 @@ export function groupSpecOf(
   { template, nodes }: { readonly template: NodeTemplate | null; readonly nodes: readonly GroupNode[] },
 ): GroupSpec {
   const { desired: size, desiredState } = group;
-  const { update, rollout, stable, retries, waiting, inherited } = desiredState;
+  const { update, rollout, stable, retries, waiting } = desiredState;
   const { health } = effectivePolicies(registry, group);
   const request = template && allocationRequestOf(template, 0);
   const hasDisks =
@@ -36,13 +37,13 @@ export function groupSpecOf(
     nodes.some(({ instance }) => registry.instances.get(instance)?.disks.length);
   // Without a load balancer, a single instance may rely on being the only one, and clients rely on a fixed port's host.
   const hasFixedPort = request !== null && fixedPortOf(request) !== null;
-  const mayOverlap = isBalanced(registry, group) || (size > 1 && !hasFixedPort && inherited === undefined);
+  const mayOverlap = isBalanced(registry, group) || (size > 1 && !hasFixedPort && !stopsFirst(desiredState));
   const isReturning = isSameRelease(releaseOf(group), stable);
   const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);
   const autoReplaces = behaviorOf(group).auto_replace;
   // A release that is still unproven may itself be the cause. A health policy says by itself what is done.
   const waitsIfAllFail =
-    desiredState.whenAllUnhealthy === "wait" && size > 1 && isReturning && autoReplaces && health === null;
+    desiredState.whenAllUnhealthy !== "replace" && size > 1 && isReturning && autoReplaces && health === null;
   return {
     size,
     batch: batchOf(registry, group),

@@ -3,10 +3,8 @@ import { type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { tryCommand, type Command } from "#shared/registry/command-catalog.ts";
 import {
-  isAdoptable,
   isReconciled,
   isRunningScript,
-  ownsProfile,
   type ReconciledGroup,
 } from "#shared/registry/queries/reconciled-groups.ts";
 import { isAtEnd } from "#shared/registry/records/desired-state.ts";
@@ -17,7 +15,6 @@ import { emptyStep, nextStep, type StepCommand } from "./next-step.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { SpreadSchedule } from "./spread-schedule.ts";
 import { describeHold, groupHoldOf } from "#shared/registry/queries/held-workloads.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 // Runs the reconciler for all groups, and decides when time alone has changed something.
 
@@ -36,8 +33,6 @@ export class ReconcilerMemory {
     { readonly sinceMs: number; readonly retryMs: number; readonly revision: number }
   >();
   readonly spreading = new SpreadSchedule();
-  /** The records of clusters that are known not to own their profile, which takes a hash to find out. */
-  readonly foreign = new WeakSet<ScalingGroup>();
 }
 
 interface Round {
@@ -65,14 +60,7 @@ export function groupSteps(view: ClusterView, memory: ReconcilerMemory, round: R
     for (const group of registry.scalingGroups.values()) {
       if (commands.length === STEPS_MAX || changes >= CHANGES_MAX) break;
       if (skipped.has(group.id) || postponed.has(group) || isRunningScript(group)) continue;
-      if (!isReconciled(group)) {
-        // Adopting a group any earlier would change its behavior.
-        if (registry.level < SINCE.groupBehavior) continue;
-        if (!memory.foreign.has(group) && !ownsProfile(registry, group)) memory.foreign.add(group);
-        if (!memory.foreign.has(group) && isAdoptable(registry, group))
-          commands.push({ type: "scalinggroup.adopt", id: group.id });
-        continue;
-      }
+      if (!isReconciled(group)) continue;
       const conditions = (byGroup.get(group.id) ?? []).toSorted((a, b) => a.node.index - b.node.index);
       const step = stepOf({ ...view, registry: transaction.state }, memory, group, {
         ...round,

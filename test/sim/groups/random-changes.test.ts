@@ -96,7 +96,7 @@ function change(world: GroupWorld, sizes: Record<Name, number>, asksRecovery: Se
     () => world.apply({ [name]: { image: "web", ...KINDS[name], params: { release }, size: resize() } }),
     () => world.apply({ [name]: { image: "web", ...KINDS[name], params: { release }, exclusive: true } }),
     () => world.act((action) => resizeJob(view, action, group, resize())),
-    () => world.act((action) => restartJob(view, action, group)),
+    () => world.act((action) => restartJob(action, group)),
     () => world.act((action) => rollbackJob(view, action, group, "a")),
     () => asksRecovery.add(name) && world.act((action) => recoveryJob(action, group)),
     () => job && world.log.must({ type: "job.cancel", id: job.id }),

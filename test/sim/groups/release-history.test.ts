@@ -41,7 +41,7 @@ test("the history says who changed what, and how it ended; a resize is no releas
     failure: expect.stringContaining("health"),
     failed_instance: { name, uuid, host: expect.any(String) },
   });
-  await world.outcomeOf(world.act((action) => restartJob(world.view, action, world.group())));
+  await world.outcomeOf(world.act((action) => restartJob(action, world.group())));
   expect(history(world)).toEqual([
     "1 superseded: first release",
     "2 superseded: params.release: one -> two",

@@ -187,9 +187,7 @@ test.each([
 ])("a restart %s", async (_name, more, extremes, keptCount) => {
   const world = await started(more);
   const [before, processes, seen] = [uuidsOf(world), [...world.processes.values()], extremesOf(world)];
-  expect(await world.outcomeOf(world.act((action) => restartJob(world.view, action, world.group())))).toBe(
-    "success",
-  );
+  expect(await world.outcomeOf(world.act((action) => restartJob(action, world.group())))).toBe("success");
   expect([seen, uuidsOf(world).filter((uuid) => before.includes(uuid)).length]).toEqual([
     extremes,
     keptCount,
@@ -296,9 +294,7 @@ test("a restart discards no disk of an instance that a canceled rollout has left
   world.log.must({ type: "job.cancel", id: job ?? -1 });
   await world.run(30_000);
   const before = uuidsOf(world);
-  expect(await world.outcomeOf(world.act((action) => restartJob(world.view, action, world.group())))).toBe(
-    "success",
-  );
+  expect(await world.outcomeOf(world.act((action) => restartJob(action, world.group())))).toBe("success");
   expect(uuidsOf(world)).toEqual(before);
 });
 

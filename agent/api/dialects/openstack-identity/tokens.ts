@@ -7,7 +7,6 @@ import type { ValidToken, Principal, WriteContext } from "#agent/api/ports.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { LOGIN_BODY_BYTES_MAX, PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { toToken, TokenView } from "./token-view.ts";
 import { LOGIN, READ, REVOKE, defineRoutes } from "./route-access.ts";
@@ -63,8 +62,6 @@ export const tokenRoutes = defineRoutes("Identity", (route, { commands, queries 
         const known = await app.accessControl.tokenOf(request, token.id);
         by = requireReader(known.principal);
         // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
-        if (queries.registry.level < SINCE.tokenChains)
-          return reply.code(201).header("x-subject-token", token.id).send(tokenResponse(request, known));
         from = { parent: known.token.id };
       } else throw new AppError("unauthenticated", {});
       request.principal = by;

@@ -137,7 +137,7 @@ function previewCommand(queries: Queries, command: CommandOf<"cluster.configure"
   // A shallow copy suffices: the reducer replaces the cluster record instead of mutating it.
   const scratch = { ...queries.registry };
   const { index, at } = scratch;
-  const early = checkRulesLevel(scratch, command, undefined, at);
+  const early = checkRulesLevel(scratch, command, at);
   if (early !== null) throw AppError.of(early);
   const outcome = RULES["cluster.configure"].reduce(scratch, command, { index, at, by: "agent" });
   if (!outcome.ok) throw AppError.of(outcome.refusal);

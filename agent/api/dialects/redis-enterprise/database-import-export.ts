@@ -12,8 +12,6 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { requireBdb, type Bdb } from "./database-lookup-and-view.ts";
 import { BdbPath, requireIdle } from "./databases.ts";
@@ -72,7 +70,6 @@ export const bdbTransferRoutes = defineRoutes("Databases", (route, { queries, jo
 
 /** Returns the node that an import or export runs on. Throws unless the database is ready for one. */
 function primaryOf({ registry }: Queries, bdb: Bdb): { readonly peer: string; readonly node: string } {
-  requireRulesLevel(registry, SINCE.databaseAccess, "importing and exporting RDB files");
   requireIdle(bdb);
   const node = bdb.database?.lastPrimary ?? "";
   const peer = nodeLocationsOf(registry).get(node)?.peer;

@@ -7,7 +7,6 @@ import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { toRedisOptions, STORAGE_REQUEST_FIELDS } from "./database-persistence.ts";
 import { type NotAcceptableCode, RedisApiError, NotAcceptable } from "./errors.ts";
@@ -179,8 +178,7 @@ export function setSpecOf(state: Readonly<RegistryState>, body: BdbBody): SetSpe
 }
 
 export function requireTls(state: Readonly<RegistryState>): void {
-  const rule =
-    state.level < SINCE.databaseAccess ? "TLS needs muster 0.4 on all nodes" : whyNoTls(state, "redis");
+  const rule = whyNoTls(state, "redis");
   if (rule !== null)
     throw new NotAcceptable("tls_not_supported", { field: "tls_mode", rule: `must be disabled: ${rule}` });
 }

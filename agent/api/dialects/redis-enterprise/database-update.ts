@@ -13,7 +13,6 @@ import {
 import { memoryInUse } from "#shared/databases/data-loss-warnings.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import { requireBdb, toBdb, type Bdb } from "./database-lookup-and-view.ts";
 import { toRedisOptions, storageSettingsOf } from "./database-persistence.ts";
@@ -35,7 +34,7 @@ import { WRITE, defineRoutes } from "./route-access.ts";
 import { DryRunQuery, hasDryRunFlag, DRY_RUN_NOTE } from "./cluster.ts";
 
 /** Database update route. Omitted fields stay unchanged, and a GET response can be sent back as is. */
-export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, queries, jobs }) => {
+export const bdbChangeRoutes = defineRoutes("Databases", (route, { queries, jobs }) => {
   const schema = {
     params: BdbPath,
     body: BdbBody,
@@ -52,7 +51,7 @@ export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, que
       for (const one of orders)
         if (one.what === "change_database") await requireDataFits(queries, bdb, one, settings);
       const login = newLogin(queries, bdb, body);
-      const { replicaset, database } = bdb;
+      const { replicaset } = bdb;
       // A new login is applied by a `change_database` order, even if nothing else changes.
       const needsChangeOrder = login !== null && orders[0]?.what !== "change_database";
       const [order, ...after] = needsChangeOrder
@@ -61,14 +60,9 @@ export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, que
       if (hasDryRunFlag(query) || order === undefined) return { ...toBdb(queries, bdb), ...settings };
       requireIdle(bdb);
       const context = writeContext(request);
-      const { key: _key, ...unkeyedContext } = context;
-      const isAtomic = queries.registry.level >= SINCE.rollbackSteps;
-      const encrypted = login !== null &&
-        isAtomic && { user: await queries.logins.encrypt(login, replicaset, context.signal) };
-      // Older agents apply only a staged login. A dry run ends at its first write, which has to be the job.
-      if (login !== null && !isAtomic && context.review !== "dry_run")
-        for (const { uuid } of database?.replicas ?? [])
-          await commands.submit({ type: "node.update", uuid, user: login }, unkeyedContext);
+      const encrypted = login !== null && {
+        user: await queries.logins.encrypt(login, replicaset, context.signal),
+      };
       const job = await jobs.submit(
         databaseJobSpec({ ...order, ...encrypted }, bdb.settings.name, { after: after.map(orderStep) }),
         context,

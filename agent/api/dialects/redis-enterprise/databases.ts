@@ -9,7 +9,6 @@ import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-re
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { isKind, AppError } from "#shared/errors/app-error.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 
 import { requireBdb, listBdbs, toBdb, type Bdb } from "./database-lookup-and-view.ts";
@@ -152,7 +151,6 @@ function requireWritable(
 /** Returns the replica set spec if it can be created now. Throws `NotAcceptable` or the planner's error. */
 function validateCreation(queries: Queries, body: BdbBody): SetSpec {
   const { registry, membership } = queries;
-  requireRulesLevelFor(registry, { type: "config.apply_set", uuid: "" });
   const set = setSpecOf(registry, body);
   const view = { registry, membership };
   const planningError = (spec: SetSpec): AppError | null => {

@@ -4,28 +4,18 @@ import type { User } from "#shared/registry/records/user.ts";
 
 import { NotAcceptable } from "./errors.ts";
 import { ROLE_UIDS } from "#shared/contract/users.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 type Role = User["role"];
 
 export const RoleView = Type.Object({ uid: Type.Integer(), name: Type.String(), management: Type.String() });
 
 /** The roles that users can hold. Other accepted roles map to one of these. */
-const CANONICAL_ROLES: readonly Static<typeof RoleView>[] = [
+export const CANONICAL_ROLES: Static<typeof RoleView>[] = [
   { uid: 1, name: "Admin", management: "admin" },
   { uid: 3, name: "Cluster Viewer", management: "cluster_viewer" },
   { uid: ROLE_UIDS.operator, name: "Operator", management: "operator" },
   { uid: ROLE_UIDS.deployer, name: "Deployer", management: "none" },
 ];
-
-const LEVELS: Readonly<Record<number, number>> = {
-  [ROLE_UIDS.operator]: SINCE.operators,
-  [ROLE_UIDS.deployer]: SINCE.deployers,
-};
-
-export function rolesAt(level: number): Static<typeof RoleView>[] {
-  return CANONICAL_ROLES.filter(({ uid }) => level >= (LEVELS[uid] ?? 0));
-}
 
 /** Accepted role names: Muster's, plus Redis Enterprise's read-only roles. */
 const ROLES: Readonly<Record<string, Role>> = {

@@ -11,7 +11,7 @@ import type { User } from "#shared/registry/records/user.ts";
 
 import { NotAcceptable } from "./errors.ts";
 import { READ, READ_USER, READ_USERS, WRITE, defineRoutes } from "./route-access.ts";
-import { roleOf, rolesAt, RoleView } from "./user-roles.ts";
+import { roleOf, CANONICAL_ROLES, RoleView } from "./user-roles.ts";
 import { UserRole } from "#shared/model/user-roles.ts";
 
 /** A user, without the password or its hash. */
@@ -109,11 +109,11 @@ export const userRoutes = defineRoutes("Users", (route, deps, app) => {
 
   route("GET /v1/roles", READ, { response: { 200: Type.Array(RoleView) } })
     .describe("listRoles", "List roles")
-    .handle(async () => rolesAt(queries.registry.level));
+    .handle(async () => CANONICAL_ROLES);
   route("GET /v1/roles/:uid", READ, { params: UserPath, response: { 200: RoleView } })
     .describe("getRole", "Get a role")
     .handle(async ({ params }) => {
-      const found = rolesAt(queries.registry.level).find(({ uid }) => String(uid) === params.uid);
+      const found = CANONICAL_ROLES.find(({ uid }) => String(uid) === params.uid);
       if (found === undefined) throw new AppError("not_found", { what: `the role ${params.uid}` });
       return found;
     });

@@ -11,7 +11,7 @@ import {
   orderJobSpec,
 } from "#shared/scaling-groups/action-job-specs.ts";
 import { commands } from "#shared/scaling-groups/plans/action-steps.ts";
-import { newNodeIdOf, sizeWithOneMore } from "#shared/scaling-groups/plans/node-actions.ts";
+import { sizeWithOneMore } from "#shared/scaling-groups/plans/node-actions.ts";
 import { specTypeNameOf, profileType } from "#shared/scaling-groups/profile-policy-validation.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -165,7 +165,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         if (!canAddNodeConcurrently(queries.registry, cluster))
           requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
         requireSize(cluster, sizeWithOneMore(queries, cluster));
-        id = newNodeIdOf(queries.registry, cluster, randomId);
+        id = randomId;
         const { role, metadata } = own;
         const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
         const name = nodeName(cluster, cluster.nextIndex, id);

@@ -38,11 +38,9 @@ import {
 } from "./body-validation.ts";
 import { toPolicy, toProfile, PolicyView, ProfileView } from "./response-views.ts";
 import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts";
-import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { requireVariablesFit } from "#shared/manifest/workload-sizes.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
 import { maskedProfileSpec } from "#shared/scaling-groups/instance-profile.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const SPEC_LISTING: Listing<Policy> = {
   id: ({ id }) => id,
@@ -264,7 +262,6 @@ function parseProfile(
     const error = specError ?? (errorPrefix === null ? validateFlavor(known, resolved) : null);
     if (error !== null) throw new SpecValidationError(error);
     const properties = spec["properties"] as Values;
-    if ("env" in properties) requireRulesLevel(registry, SINCE.secrets, "the property env");
     if (known.name === "muster.instance" && resolved["env"] !== null)
       requireVariablesFit(
         registry,

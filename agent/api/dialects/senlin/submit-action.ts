@@ -13,7 +13,6 @@ import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 import type { SenlinDeps } from "./route-dependencies.ts";
 import { senlinError } from "./errors.ts";
@@ -117,7 +116,6 @@ function awaitsPlanning({ status, ops: [op] }: Job): boolean {
 
 /** Returns whether a node deletion must queue behind other actions. */
 export function isBusy(state: Readonly<RegistryState>, cluster: ScalingGroup): boolean {
-  if (state.level < SINCE.concurrentNodeActions) return false;
   return cluster.action !== null || pendingActions(state, cluster).length > 0;
 }
 
@@ -126,7 +124,7 @@ export function isBusy(state: Readonly<RegistryState>, cluster: ScalingGroup): b
  * because its plan assumes the current nodes.
  */
 export function canAddNodeConcurrently(state: Readonly<RegistryState>, cluster: ScalingGroup): boolean {
-  if (state.level < SINCE.concurrentNodeActions || cluster.status === "deleting") return false;
+  if (cluster.status === "deleting") return false;
   return pendingActions(state, cluster).every(({ ops }) => ops[0]?.steps[0]?.do === "plan");
 }
 

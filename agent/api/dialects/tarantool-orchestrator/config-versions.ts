@@ -145,7 +145,7 @@ function scopeOf(
     .map(({ uuid, name = uuid }) => name)
     .toSorted();
   // Below rules level 4 no database can be excluded; sending the field fails with `upgrade_required`.
-  const field = registry.level >= 4 || spared.length > 0 ? { included } : {};
+  const field = { included };
   return { field, spared: spared.length > 0 ? { unchanged_databases: spared } : {} };
 }
 

@@ -3,7 +3,6 @@ import { randomUUID } from "node:crypto";
 import { rollBack } from "./roll-back.ts";
 import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
-import type { Registry } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
@@ -41,6 +40,7 @@ export async function createCluster(
   };
   const command: CommandOf<"cluster.create"> = {
     type: "cluster.create",
+    level: SUPPORTED_LEVEL,
     cluster_id: identity.clusterId,
     name: clusterName,
     member,
@@ -60,7 +60,6 @@ export async function createCluster(
         signal,
       });
       if (!result.ok) throw AppError.of(result.refusal);
-      await raiseLevel(runtime.registry, signal);
       if (request.identity.addr === undefined && member.mesh_addrs.length > 1) {
         const guess = { type: "member.update", peer: member.peer, addr_is_guess: true } as const;
         await runtime.registry.submit(guess, { by: "agent", timeoutMs: COMMIT_TIMEOUT_MS, signal });
@@ -70,12 +69,5 @@ export async function createCluster(
   } catch (error) {
     await rollBack(deps);
     throw error;
-  }
-}
-
-/** Raises the rules level to the highest this version supports; a new cluster has no older members. */
-async function raiseLevel(registry: Registry, signal: AbortSignal): Promise<void> {
-  for (let to = registry.state.level + 1; to <= SUPPORTED_LEVEL; to += 1) {
-    await registry.submit({ type: "level.raise", to }, { by: "agent", timeoutMs: COMMIT_TIMEOUT_MS, signal });
   }
 }

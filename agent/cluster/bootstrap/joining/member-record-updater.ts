@@ -17,6 +17,7 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import { PREVIOUS_LEVEL } from "#shared/registry/rules-level.ts";
 
 const COMMIT_TIMEOUT_MS = 15_000;
 const BACKOFF_MS_MIN = 250;
@@ -120,11 +121,11 @@ export class MemberRecordUpdater implements AsyncDisposable {
     const { registry, own, log } = this.#deps;
     for (;;) {
       const facts = own();
-      const { members, level } = registry.state;
+      const { members } = registry.state;
       const command =
         facts === null
           ? null
-          : (nextMemberUpdate(members.get(facts.peer), facts, level) ??
+          : (nextMemberUpdate(members.get(facts.peer), facts) ??
             this.#renameCommand(facts) ??
             (await this.#addressCommand(facts)));
       if (command === null) return;
@@ -136,6 +137,8 @@ export class MemberRecordUpdater implements AsyncDisposable {
       if (!result.ok) throw AppError.of(result.refusal);
       if ("addr" in command) log.warn({ address: command.addr }, "this host has a new cluster address");
       else log.info({ command: command.type }, "updated this host's member record");
+      // An earlier level may drop fields of the update. Its raise needs only the version.
+      if (registry.state.level < PREVIOUS_LEVEL) return;
     }
   }
 }

@@ -6,6 +6,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { PREVIOUS_LEVEL } from "#shared/registry/rules-level.ts";
 
 const RUN_INTERVAL_MS = 200;
 /** After this long, the remaining controllers run in the next turn of the event loop. */
@@ -114,6 +115,7 @@ export class ControllerRunner {
 
   /** Runs one controller, logging any error so that it stops neither other controllers nor consensus. */
   #run(controller: Controller, view: ControllerView): void {
+    if (view.state.level < PREVIOUS_LEVEL && controller.isNeededToRaise !== true) return;
     try {
       controller.run(view);
     } catch (error) {

@@ -7,6 +7,7 @@ import type { StateMachine } from "#agent/cluster/registry/state/state-machine.t
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
 import { stateToBytes } from "#shared/registry/snapshot-codec-async.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 /** Maximum bytes of log entries retained before a snapshot's index, regardless of their count. */
 const LOG_TAIL_BYTES = 16 * 1024 * 1024;
@@ -43,17 +44,24 @@ export class Snapshotter {
   /** Log indexes sampled at regular byte intervals, oldest first, to locate the last `LOG_TAIL_BYTES` of the log. */
   #marks: { readonly index: number; readonly bytes: number }[] = [];
   #markBytes = 0;
+  /** Rules level of the newest snapshot on disk; 0 if there is none. */
+  #savedLevel: number;
   #saving: Promise<void> | null = null;
   readonly #plaintextPurge: PlaintextPurge;
 
   constructor(
     deps: Deps,
-    options: Options & { readonly lastSnapshotBytes: number; readonly firstEntry: number },
+    options: Options & {
+      readonly lastSnapshotBytes: number;
+      readonly lastSnapshotLevel: number;
+      readonly firstEntry: number;
+    },
   ) {
     this.#deps = deps;
     this.#plaintextPurge = new PlaintextPurge(deps, options);
     this.#options = options;
     this.#lastBytes = options.lastSnapshotBytes;
+    this.#savedLevel = options.lastSnapshotLevel;
   }
 
   count(entry: Entry): void {
@@ -76,7 +84,7 @@ export class Snapshotter {
     const { machine, core, loop } = this.#deps;
     if (this.#saving !== null || machine.halted !== null || loop.ended || machine.index !== applied) return;
     const clearUntil = this.#plaintextPurge.dueIndex();
-    if (!this.#isDue && clearUntil === null) return;
+    if (!this.#isDue && !this.#hasNewLevel && clearUntil === null) return;
     const meta: SnapshotMeta = {
       index: machine.index,
       term: machine.state.term,
@@ -103,6 +111,15 @@ export class Snapshotter {
     this.#markBytes = 0;
   }
 
+  /**
+   * Whether the cluster has reached this version's rules level since the last snapshot. The next one then spares each
+   * start the earlier rules, and makes an older version refuse the store.
+   */
+  get #hasNewLevel(): boolean {
+    const { cluster, level } = this.#deps.machine.state;
+    return cluster !== null && level === SUPPORTED_LEVEL && this.#savedLevel < level;
+  }
+
   /** Whether a snapshot is due. The larger the state, the more the log must grow first. */
   get #isDue(): boolean {
     if (this.full && this.#entries > 0) {
@@ -118,6 +135,7 @@ export class Snapshotter {
     this.#entries = 0;
     this.#bytes = 0;
     this.#lastBytes = bytes;
+    this.#savedLevel = this.#deps.machine.state.level;
     this.#lastMs = this.#deps.clock.monotonicMs();
   }
 

@@ -6,13 +6,11 @@ const PER_START = 2 ** 20;
 
 /** Session number that deduplicates this agent's commands: one per process run, higher than in all earlier runs. */
 export class SessionNumber {
-  readonly #starts: number;
   readonly #randomized: number;
   #chosen: number | null = null;
 
   /** `starts`: how many times this agent has started. `random`: in [0, 1). */
   constructor(starts: number, random: number) {
-    this.#starts = starts;
     this.#randomized = Math.floor((starts + random) * PER_START);
   }
 
@@ -23,12 +21,11 @@ export class SessionNumber {
 
   /**
    * Returns the session number for a command. A rolled-back disk repeats a start count, so the number is randomized and
-   * exceeds the registry's last one. At rules level 1 it is the plain start count, so that a downgraded agent can
-   * continue from it.
+   * exceeds the registry's last one.
    */
-  next({ level, sessions }: Pick<RegistryState, "level" | "sessions">, self: MemberId): number {
+  next({ sessions }: Pick<RegistryState, "sessions">, self: MemberId): number {
     const known = sessions.get(self)?.session ?? 0;
-    this.#chosen ??= Math.max(level > 1 ? this.#randomized : this.#starts, known + 1);
+    this.#chosen ??= Math.max(this.#randomized, known + 1);
     if (known > this.#chosen) this.#chosen = known + 1;
     return this.#chosen;
   }

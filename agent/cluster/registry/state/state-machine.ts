@@ -8,7 +8,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { isAuditEvent, journalFields } from "#shared/registry/append-audit-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { stateHash } from "#shared/registry/state-hash.ts";
-import { applyEntry, type Applied } from "#shared/registry/apply-entry.ts";
+import { applyEntry } from "#shared/registry/apply-entry.ts";
+import type { Applied } from "#shared/registry/log-entry.ts";
 import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
 
 /** Called with the result of each command from this agent's own session. */

@@ -57,7 +57,6 @@ interface Deps {
   readonly images: Pick<ImageCache, "find">;
   readonly taps: TapDevices;
   readonly ports: InstancePortAllocator;
-  readonly rulesLevel: () => number;
 }
 
 /** The parameters of one migration, shared by its source and target hosts. */
@@ -119,7 +118,7 @@ export class QemuDriver implements Driver {
       parametersOf(hvparams),
       this.#launcher.hypervisor,
     );
-    const machine = withNewHardware({ ...hardware, ...firmwareOf(launch.params) }, this.#deps.rulesLevel());
+    const machine = withNewHardware({ ...hardware, ...firmwareOf(launch.params) });
     return this.#launcher.run(launch, { machine, home: launch.home });
   }
 

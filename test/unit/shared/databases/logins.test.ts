@@ -64,11 +64,11 @@ test.each([
 
 test("the default user mirrors the application only in a database that muster created", () => {
   const node = nodeWith({ previous: [{ name: "shop", password: "older", untilMs: 1 }] });
-  const { logins, previousPasswords } = furtherLoginsOf(4, SET, node);
+  const { logins, previousPasswords } = furtherLoginsOf(SET, node);
   expect(logins).toEqual([{ name: "default", password: "old", role: "read-write" }, REPORT]);
   expect(previousPasswords?.map(({ name }) => name)).toEqual(["shop", "default"]);
   const { copies: _, ...byHand } = SET;
-  for (const other of [furtherLoginsOf(4, byHand, node), furtherLoginsOf(3, SET, node)])
+  for (const other of [furtherLoginsOf(byHand, node), furtherLoginsOf(SET, node)])
     expect(other.logins).toEqual([REPORT]);
 });
 

@@ -37,16 +37,13 @@ describe("a new VM", () => {
   });
 
   test("has padded memory only if it is emulated and no host runs an older version", () => {
-    expect(withNewHardware(build({}, WITHOUT), 4).isPadded).toBe(true);
-    expect(withNewHardware(build({}, WITHOUT), 3).isPadded).toBeUndefined();
-    expect(withNewHardware(build({}), 4).isPadded).toBeUndefined();
+    expect(withNewHardware(build({}, WITHOUT)).isPadded).toBe(true);
+    expect(withNewHardware(build({}, WITHOUT)).isPadded).toBeUndefined();
+    expect(withNewHardware(build({})).isPadded).toBeUndefined();
   });
 
   test("has a channel for the guest agent only if no host runs an older version", () => {
-    expect([3, 4].map((level) => withNewHardware(build({}), level).hasAgentChannel)).toEqual([
-      undefined,
-      true,
-    ]);
+    expect([3, 4].map((level) => withNewHardware(build({})).hasAgentChannel)).toEqual([undefined, true]);
   });
 
   test("has a versioned machine type", () => {

@@ -1,5 +1,5 @@
 # Local path of the package that `npm run package` built. Required.
-# muster_package: dist/muster_0.6.0_amd64.deb
+# muster_package: dist/muster_0.7.0_amd64.deb
 muster_cluster: my.cluster
 muster_admin: admin
 # Password of the first administrator; keep it in a vault. Required to create the cluster.

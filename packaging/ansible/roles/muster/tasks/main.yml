@@ -1,7 +1,7 @@
 - name: Check the name of the package file
   ansible.builtin.assert:
     that: (muster_package | basename).split("_") | length > 1
-    fail_msg: The role reads the version from the name of muster_package. Keep its form, as in muster_0.6.0_amd64.deb.
+    fail_msg: The role reads the version from the name of muster_package. Keep its form, as in muster_0.7.0_amd64.deb.
     quiet: true
   run_once: true
 

@@ -50,7 +50,7 @@ test.each<[string, Member | undefined, object | null]>([
   ["updates the version", { ...RECORD, software_version: "0.9.0" }, UPDATE],
   ["updates before activating", { ...RECORD, status: "joining", api_urls: [] }, UPDATE],
 ])("%s", (_what, record, command) => {
-  expect(nextMemberUpdate(record, OWN, 2)).toEqual(command);
+  expect(nextMemberUpdate(record, OWN)).toEqual(command);
 });
 
 const MEMORY = 64_000_000_000;
@@ -71,7 +71,7 @@ test.each<[string, Member, Partial<OwnMemberFacts>, object | null]>([
     { memory_bytes: MEMORY, flash_bytes: 2 * FLASH },
   ],
 ])("%s", (_what, record, sizes, expected) => {
-  expect(nextMemberUpdate(record, { ...OWN, ...sizes }, 2)).toEqual(
+  expect(nextMemberUpdate(record, { ...OWN, ...sizes })).toEqual(
     expected === null ? null : { ...UPDATE, ...expected },
   );
 });
@@ -85,7 +85,7 @@ test.each<[string, string | undefined, string | undefined, string | null]>([
 ])("announces a changed socket directory: %s", (_what, recorded, now, expected) => {
   const record = recorded === undefined ? RECORD : { ...RECORD, socket_directory: recorded };
   const own = now === undefined ? OWN : { ...OWN, socketDirectory: now };
-  expect(nextMemberUpdate(record, own, 2)).toEqual(
+  expect(nextMemberUpdate(record, own)).toEqual(
     expected === null ? null : { ...UPDATE, socket_directory: expected },
   );
 });
@@ -100,7 +100,7 @@ test.each<[string, Partial<Member>, Partial<OwnMemberFacts>, number, object | nu
   ["removed", { engines: [DB] }, {}, 2, { engines: [] }],
   ["skipped at rules level 1", {}, { engines: [DB] }, 1, null],
 ])("announces changes to the declared engines: %s", (_what, recorded, own, level, expected) => {
-  const command = nextMemberUpdate({ ...RECORD, ...recorded }, { ...OWN, ...own }, level);
+  const command = nextMemberUpdate({ ...RECORD, ...recorded }, { ...OWN, ...own });
   expect(command).toEqual(expected === null ? null : { ...UPDATE, ...expected });
 });
 

@@ -26,7 +26,7 @@ test.each([
   [6, 10_000, { port: 10_000 }],
   [5, null, { port: null }],
 ])("at rules level %i, a new database with the port %s has %j", (level, port, fields) => {
-  expect(portFieldsOf({ level }, port)).toEqual(fields);
+  expect(portFieldsOf(port)).toEqual(fields);
 });
 
 describe("a private port", () => {

@@ -1,0 +1,23 @@
+import type { EntryContext } from "#shared/registry/reducers/define-command.ts";
+import type { Touched } from "#shared/registry/reducers/result-types.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { rewriteClusterMarkers } from "./cluster-markers.ts";
+import { rewriteScalingGroups } from "./rewrite-scaling-groups.ts";
+import { rewriteImplicitShards } from "./rewrite-shards.ts";
+
+// This directory holds all that today's code knows of level 6: the raise, and the readers for a cluster that has yet to
+// rise. Version 0.8.0 deletes it, because its frozen rules contain the raise.
+
+/**
+ * Rewrites each record of level 6 into today's form, once. A harmless difference from today's defaults becomes an
+ * explicit value, and an unsafe one ends.
+ */
+export function raiseToLevel7(state: RegistryState, entry: EntryContext): Touched[] {
+  const touched = [
+    ...rewriteScalingGroups(state),
+    ...rewriteImplicitShards(state),
+    ...rewriteClusterMarkers(state, entry),
+  ];
+  state.level = 7;
+  return touched;
+}

@@ -1,0 +1,41 @@
+import type { DesiredState } from "#shared/registry/records/desired-state.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { ClusterAtLevel6, DesiredStateAtLevel6 } from "./markers.ts";
+
+// What the markers mean in a cluster that has yet to reach level 7. At level 7, each function changes nothing.
+
+type State = Pick<RegistryState, "level" | "cluster">;
+
+const markersOf = ({ cluster }: State): Partial<ClusterAtLevel6> => cluster ?? {};
+
+/** Whether a managed replica set is a shard without having that role. Below level 5, all were. */
+export function isImplicitShard(state: State, uuid: string): boolean {
+  return state.level < 5 || markersOf(state).implicitShards?.includes(uuid) === true;
+}
+
+/** Whether old image versions stay unless the setting says otherwise. */
+export function keepsImageVersions(state: State): boolean {
+  return state.level < 6 || markersOf(state).predatesImageRetention === true;
+}
+
+/** Spells out the behavior that a group from 0.4.0 has inherited. */
+export function withInheritedBehavior(stored: DesiredStateAtLevel6): DesiredState {
+  const { inherited } = stored;
+  if (inherited === undefined) return stored;
+  return {
+    ...stored,
+    ...(inherited.includes("exclusive") && { isExclusive: true }),
+    ...(inherited.includes("restart") && { restart: "on-failure" }),
+    ...(inherited.includes("auto_replace") && { autoReplace: false }),
+  };
+}
+
+/** Whether a group stops an instance before it starts the successor, unless it has a load balancer or says otherwise. */
+export function stopsFirst({ inherited }: DesiredStateAtLevel6): boolean {
+  return inherited !== undefined;
+}
+
+/** Returns the field of `scalinggroup.define` that makes the frozen rules take a spec's behavior as it is. */
+export function endingInheritance(stored: DesiredStateAtLevel6 | undefined): object {
+  return stored?.inherited === undefined ? {} : { named: stored.inherited };
+}
