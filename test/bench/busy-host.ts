@@ -9,12 +9,7 @@ import { connect } from "#test/bench/postgres/deployment.ts";
 import { peakMegabytes } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
 import { percentile } from "#test/bench/statistics.ts";
-import {
-  untilJobSucceeds,
-  untilSupportedLevel,
-  type AgentProcess,
-  type TestFleet,
-} from "#test/support/fleet/agent-processes.ts";
+import { untilJobSucceeds, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
 
 const BUSY_PROCESSES = 30;
 const WRITE_INTERVAL_MS = 100;
@@ -25,7 +20,6 @@ const WRITE_MS_MAX = 30_000;
 export async function benchBusyHost(report: Report, fleet: TestFleet, minutes: number): Promise<void> {
   report.chapter(`three agents beside ${BUSY_PROCESSES} stress processes, ${minutes} minutes`);
   const [agent] = (await fleet.startCluster(3)) as [AgentProcess];
-  await untilSupportedLevel(agent);
   const databases = [
     await createDatabase(agent, { name: "fast", durability: "fast" }),
     await createDatabase(agent, { name: "safe", durability: "safe" }),

@@ -2,7 +2,6 @@ import { randomUUID } from "node:crypto";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
@@ -27,7 +26,6 @@ export function benchConfigurationSize(report: Report): void {
   }));
   for (const [n, { member }] of hosts.entries())
     apply(n === 0 ? makeCluster(member) : { type: "member.add", member });
-  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1) apply({ type: "level.raise", to });
   apply({ type: "zone.create", name: "default" });
 
   const durationsMs: number[] = [];
@@ -49,7 +47,7 @@ export function benchConfigurationSize(report: Report): void {
     const uuid = randomUUID();
     apply({ type: "replicaset.create", uuid, name, promise: "fast", copies: REPLICAS, nodes });
     const fromMs = performance.now();
-    apply({ type: "config.apply_set", uuid });
+    apply({ type: "config.apply" });
     durationsMs.push(performance.now() - fromMs);
     if (!COUNTS.includes(count)) continue;
     report.row(`${count} databases`, median(durationsMs.slice(-SAMPLES)), "ms to apply one");

@@ -6,7 +6,6 @@ import {
   leaderOf,
   processesUnder,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
   type TestFleet,
 } from "#test/support/fleet/agent-processes.ts";
@@ -20,7 +19,6 @@ const PROGRAMS = { Redis: "redis-server", "lease watchdog": "watchdog-child", pr
 /** Measures what idle Redis primaries cost their host, with one database each and no clients. */
 export async function benchIdleDatabases(report: Report, fleet: TestFleet): Promise<void> {
   const agent = await leaderOf(await fleet.startCluster(1));
-  await untilSupportedLevel(agent);
   let created = 0;
   for (const count of COUNTS) {
     for (; created < count; created += 1) {

@@ -55,7 +55,6 @@ export async function benchLargeRegistry(report: Report, fleet: TestFleet, count
 function stateOf(count: number): RegistryState {
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: SOFTWARE_VERSION })));
-  log.must({ type: "level.raise", to: 2 });
   const { state } = log;
   const at = epochMs(1);
   for (let i = 0; i < count; i += 1) {

@@ -16,7 +16,6 @@ import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import {
   formCluster,
   processesUnder,
-  untilSupportedLevel,
   type AgentProcess,
   type TestFleet,
 } from "#test/support/fleet/agent-processes.ts";
@@ -42,7 +41,6 @@ export async function benchLoadBalancer(report: Report, fleet: TestFleet, runs: 
   const agent = await fleet.add({ MUSTER_TRIAL: "on" });
   await agent.start();
   await formCluster([agent]);
-  await untilSupportedLevel(agent);
   const muster = async (...words: readonly string[]): Promise<void> => {
     const { code, out, err } = await new MusterCommand(agent).run(...words);
     if (code !== 0) throw new Error(out + err);

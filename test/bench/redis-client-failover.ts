@@ -8,7 +8,6 @@ import { median } from "#test/bench/statistics.ts";
 import {
   formCluster,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
   type TestFleet,
 } from "#test/support/fleet/agent-processes.ts";
@@ -78,7 +77,6 @@ async function deployWithMuster(fleet: TestFleet): Promise<Deployment> {
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   const [agent] = agents as [AgentProcess];
-  await untilSupportedLevel(agent);
   await runJob(agent, "/muster/v1/databases", { name: NAME });
   const access = async () => (await agent.get(`/muster/v1/databases/sets/${NAME}`)).json as DatabaseAccess;
   const { user, password } = await access();

@@ -2,7 +2,6 @@ import type { SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
 import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
 import type { EngineInstallation } from "#shared/model/engine-installations.ts";
 import type { StorageFields } from "#shared/model/storage-fields.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 
 export const GIB = 2 ** 30;
@@ -52,7 +51,7 @@ function hostViewOf({ installations, freeGib = 100, memoryMib = 8192, isDown = f
 }
 
 export function clusterOf(hosts: readonly Host[]) {
-  const log = withHosts(hosts.length, { level: SINCE.postgres });
+  const log = withHosts(hosts.length);
   return { log, view: clusterViewOf(log, hosts.map(hostViewOf)) };
 }
 

@@ -3,9 +3,12 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Envelope } from "#shared/registry/command-envelope.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
-import { applyEntry, type Applied, type LogEntry } from "#shared/registry/apply-entry.ts";
+import { applyEntry } from "#shared/registry/apply-entry.ts";
+import type { Applied, LogEntry } from "#shared/registry/log-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 export const VERIFIER: PasswordVerifier = {
   kdf: "scrypt",
@@ -28,7 +31,7 @@ export function makeMember(n: number, more: Partial<NewMember> = {}): NewMember 
     mesh_addrs: [`10.0.0.${n}:9444`],
     api_urls: [`https://10.0.0.${n}:9443`],
     rack_id: null,
-    software_version: "0.1.0",
+    software_version: SOFTWARE_VERSION,
     ...more,
   };
 }
@@ -36,6 +39,7 @@ export function makeMember(n: number, more: Partial<NewMember> = {}): NewMember 
 export function makeCluster(member = makeMember(1)): Command {
   return {
     type: "cluster.create",
+    level: SUPPORTED_LEVEL,
     cluster_id: "cluster-1",
     name: "test",
     member,

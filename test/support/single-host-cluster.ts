@@ -33,8 +33,6 @@ interface Options {
   readonly clock?: Clock;
   /** Directory for instance disks. Defaults to a temporary one. */
   readonly directory?: string;
-  /** The cluster's rules level. Defaults to 2. */
-  readonly level?: 3 | 5;
   readonly jobTimeoutMs?: number;
 }
 
@@ -59,11 +57,8 @@ export class SingleHostCluster implements AsyncDisposable {
     const member = makeMember(1, {
       peer: SELF,
       addr: "127.0.0.1",
-      software_version: options.level === 5 ? "0.5.0" : "0.3.0",
     });
     await host.registry.submit(makeCluster(member), { by: "agent" });
-    for (let to = 2; to <= (options.level ?? 2); to += 1)
-      await host.registry.submit({ type: "level.raise", to }, { by: "agent" });
     await host.start();
     return host;
   }

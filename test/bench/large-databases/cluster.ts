@@ -10,7 +10,6 @@ import { peakMegabytes } from "#test/bench/process-stats.ts";
 import {
   formCluster,
   killProcessesUnder,
-  untilSupportedLevel,
   type AgentProcess,
   type TestFleet,
 } from "#test/support/fleet/agent-processes.ts";
@@ -35,7 +34,6 @@ export class Cluster {
     );
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     return new Cluster(agents);
   }
 

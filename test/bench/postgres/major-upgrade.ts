@@ -5,11 +5,7 @@ import { promisify } from "node:util";
 import { findInstallations } from "#agent/databases/engines/postgres/installations.ts";
 import type { Report } from "#test/bench/report.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import {
-  untilSupportedLevel,
-  type AgentProcess,
-  type TestFleet,
-} from "#test/support/fleet/agent-processes.ts";
+import type { AgentProcess, TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { queryOnce } from "./deployment.ts";
 
 /** Gives pgbench about 1 GB. */
@@ -21,7 +17,6 @@ export async function benchMajorUpgrade(report: Report, fleet: TestFleet): Promi
   const [oldest, newest] = [installed[0], installed.at(-1)];
   if (oldest === undefined || newest === undefined) throw new Error("PostgreSQL is not installed");
   const agents = await fleet.startCluster(3);
-  await untilSupportedLevel(...agents);
   const cli = new MusterCommand(agents[0] as AgentProcess);
   const create = async (name: string, major: number, ...flags: readonly string[]): Promise<string> =>
     (await cli.databases("create", name, "--disk", "4G", "--engine-version", String(major), ...flags))

@@ -5,7 +5,6 @@ import { rotateLeader } from "#test/bench/database-failover.ts";
 import {
   processesUnder,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
   type TestFleet,
 } from "#test/support/fleet/agent-processes.ts";
@@ -16,7 +15,6 @@ const NAME = "shop";
 export async function deployWithMuster(fleet: TestFleet): Promise<Deployment> {
   const agents = await fleet.startCluster(3);
   const [first] = agents as [AgentProcess];
-  await untilSupportedLevel(...agents);
   const database = { name: NAME, engine: "postgres", memory_mb: 1024, disk_mb: 8192 };
   await untilJobSucceeds(first, await first.post("/muster/v1/databases", database));
   const whole = () =>

@@ -7,9 +7,9 @@ import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 // APIs.
 
 let api: FakeApi;
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi({ identity: true });
-  await api.createCluster(task.meta);
+  await api.createCluster();
   api.clock.jumpWall(api.registry.state.at - api.clock.now());
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -166,11 +166,6 @@ describe("a derived token", () => {
     expect([await statusOf(second), await statusOf(third), await statusOf(fourth)]).toEqual([200, 401, 401]);
     await revoke(first);
     expect([await statusOf(first), await statusOf(second)]).toEqual([401, 401]);
-  });
-
-  test("equals its parent below rules level 3", { meta: { level: 2 } }, async () => {
-    const first = await tokenOf("admin", "secret");
-    expect(await renewed(first)).toBe(first);
   });
 
   test("does not outlive its parent, even if the agent's clock lags", async () => {

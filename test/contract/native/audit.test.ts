@@ -12,12 +12,11 @@ import { ADMIN, basic, FakeApi, SELF_PEER, VIEWER } from "#test/support/fakes/fa
 import { RegistryLog } from "#test/support/registry-log.ts";
 
 let api: FakeApi;
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster({ level: 2 });
+  await api.createCluster();
   await api.addViewer();
   await call("POST", "/api/v1/zone", { name: "before its level" });
-  await api.registry.raiseLevel(task.meta.level);
   api.clock.jumpWall(api.registry.state.at - api.clock.now());
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -142,31 +141,6 @@ test("the audit command filters entries", async () => {
 });
 
 const journal = () => api.log.lines.filter(({ text }) => text === "audit").map(({ fields }) => fields);
-
-test(
-  "reads of passwords are recorded once per window; below level 4 or without a quorum, in the journal only",
-  { meta: { level: 3 } },
-  async () => {
-    const read = async (): Promise<void> => {
-      for (const headers of [ADMIN, ADMIN, VIEWER])
-        expect((await call("GET", "/api/v1/registry/node", undefined, headers)).statusCode).toBe(200);
-      await call("GET", "/api/v1/replicaset?logins=masked");
-      await api.clock.advance(AUDIT_WINDOW_MS);
-    };
-    const { index } = api.registry.state;
-    await read();
-    expect(api.registry.state.index).toBe(index);
-    await api.registry.raiseLevel();
-    await read();
-    api.registry.quorum = false;
-    await read();
-    const entry = { user: "admin", action: "secret.read" };
-    expect(await entries()).toMatchObject([
-      { ...entry, objects: ["from/127.0.0.1"], request: "GET /api/v1/registry/node" },
-    ]);
-    expect(journal()).toMatchObject([entry, entry, entry]);
-  },
-);
 
 test("a flood of refused logins makes one entry per window, and names existing users only", async () => {
   const { index } = api.registry.state;

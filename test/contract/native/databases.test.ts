@@ -9,8 +9,8 @@ import { OrchestratorCli } from "#test/contract/orchestrator/cli-fixture.ts";
 
 let cli: OrchestratorCli;
 
-beforeEach(async ({ task }) => {
-  cli = await OrchestratorCli.start(task.meta);
+beforeEach(async () => {
+  cli = await OrchestratorCli.start();
   await cli.muster("zones create zone");
   const engines = [{ uuid: "db", name: "db", engine: "redis" as const }];
   await cli.api.registry.submit({ type: "member.update", peer: "peer-2", engines }, { by: "agent" });
@@ -187,17 +187,5 @@ describe("a backup", () => {
     expect(refused.json.error.message).toContain("the backup new (no response from tnt1.public.i)");
     cli.api.unresponsiveBackupPeers.add("peer-2");
     expect(await cli.muster("databases backups")).toMatch(/^no backups on the reachable hosts[^]*tnt1.*tnt2/);
-  });
-
-  test("cannot be restored below rules level 3 or by viewers", { meta: { level: 2 } }, async () => {
-    const path = "/muster/v1/databases/db/restore";
-    const early = await cli.api.call("POST", path, { backup: "new" });
-    expect([early.status, early.json.error.code]).toEqual([503, "upgrade_required"]);
-    await cli.api.raiseLevel();
-    expect((await cli.api.asViewer("POST", path, { backup: "new" })).status).toBe(403);
-    expect((await cli.api.call("POST", path, { backup: "none" })).status).toBe(404);
-    expect((await cli.api.call("POST", "/muster/v1/databases/x/restore", { backup: "new" })).status).toBe(
-      404,
-    );
   });
 });

@@ -6,9 +6,9 @@ import { ADMIN, basic, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;
 let cli: CliRunner;
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster(task.meta);
+  await api.createCluster();
   cli = await CliRunner.start(api, userCommands);
 });
 afterEach(async () => {
@@ -20,15 +20,6 @@ const users = (line: string) => cli.run("users", ...line.split(" "));
 const call = (method: "GET" | "POST" | "PUT" | "PATCH", url: string, payload?: object, headers = ADMIN) =>
   api.app.inject({ method, url, headers, ...(payload && { payload }) });
 const stored = (name = "ci") => api.registry.state.users.get(name);
-
-test("the role needs rules level 6, in a request and in a manifest", { meta: { level: 5 } }, async () => {
-  await expect(users("create ci --role deployer --instances a")).rejects.toThrow("has not enabled");
-  const manifest = { users: { ci: { role: "deployer" } } };
-  expect((await call("POST", "/muster/v1/manifest/diff", { manifest })).json().error.code).toBe(
-    "upgrade_required",
-  );
-  expect((await call("GET", "/v1/roles/101")).statusCode).toBe(404);
-});
 
 test("a deployer's objects are named with its role, replaced as a whole, and dropped with the role", async () => {
   await expect(users("create ci --role deployer")).rejects.toThrow("a deployer needs its objects");

@@ -8,9 +8,9 @@ import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 // Node groups over the native API: docs/reference/api/native.md.
 
 let api: FakeApi;
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster(task.meta);
+  await api.createCluster();
 });
 afterEach(async () => {
   await api[Symbol.asyncDispose]();
@@ -26,20 +26,6 @@ function onlyMember(): Member {
   if (member === undefined) throw new Error("the cluster has a member");
   return member;
 }
-
-test("at rules level 1, rejects groups and names the hosts to upgrade", { meta: { level: 1 } }, async () => {
-  const { name, peer } = onlyMember();
-  await api.registry.submit({ type: "member.update", peer, software_version: "0.1.0" }, { by: "agent" });
-  const response = await send("POST", "groups", { name: "spare" });
-  expect(response.statusCode).toBe(503);
-  expect(response.json().error).toMatchObject({ code: "upgrade_required", facts: { members: [name] } });
-  expect((await send("GET", "groups")).json()).toEqual({ groups: [] });
-  const { cluster } = (await send("GET", "status")).json();
-  expect(cluster).toMatchObject({ level: 1, next_level: { level: 2, held_back_by: [name] } });
-  const metrics = (await send("GET", "metrics")).body;
-  expect(metrics).toContain("muster_registry_level 1\n");
-  expect(metrics).toContain(`muster_registry_level_held_back{member="${name}"} 1\n`);
-});
 
 describe("at the latest rules level", () => {
   test("the status reports the level and no pending upgrade", async () => {
@@ -114,12 +100,4 @@ describe("at the latest rules level", () => {
     const response = await send("POST", "groups", { name: "a" });
     expect([response.statusCode, response.json().error.code]).toEqual([409, "group_exists"]);
   });
-});
-
-test("disabling automatic failover requires a raised rules level", { meta: { level: 1 } }, async () => {
-  const off = { settings: { automatic_failover: false } };
-  expect((await send("PATCH", "cluster", off)).json()).toMatchObject({ error: { code: "upgrade_required" } });
-  await api.registry.raiseLevel();
-  expect((await send("PATCH", "cluster", off)).json()).toMatchObject(off);
-  expect((await send("GET", "cluster")).json()).toMatchObject(off);
 });

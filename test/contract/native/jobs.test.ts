@@ -15,9 +15,9 @@ const PENDING_HOST_STEP: StepSpec = {
 };
 
 let api: FakeApi;
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster(task.meta);
+  await api.createCluster();
 });
 afterEach(async () => {
   await api[Symbol.asyncDispose]();
@@ -58,38 +58,6 @@ test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked",
         message: "the zone 7 does not exist",
         facts: { zone: "7" },
       },
-    },
-  ]);
-});
-
-test("jobs include step timings from rules level 3", { meta: { level: 2 } }, async () => {
-  await submit("INSTANCE_CREATE", PENDING_HOST_STEP);
-  const early = (await send("GET", "jobs/1")).json<Job>();
-  expect("times" in early).toBe(false);
-  await api.registry.raiseLevel(3);
-  await submit(
-    "INSTANCE_CREATE",
-    { do: "commands", commands: [{ type: "zone.create", name: "a" }] },
-    PENDING_HOST_STEP,
-  );
-  const one = (await send("GET", "jobs/2")).json<Job>();
-  expect(Value.Check(Job, one)).toBe(true);
-  const open = { began_at_ms: one.received_at_ms, ended_at_ms: null, waited_ms: 0, ran_ms: 0, error: null };
-  expect(one.times).toEqual([
-    {
-      ...open,
-      kind: "commands",
-      operation: 0,
-      text: "change the registry (zone.create)",
-      ended_at_ms: one.received_at_ms,
-      host: null,
-    },
-    {
-      ...open,
-      kind: "hosts",
-      operation: 0,
-      text: "make",
-      host: api.registry.state.members.get(SELF_PEER)?.name,
     },
   ]);
 });

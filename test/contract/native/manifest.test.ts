@@ -232,7 +232,7 @@ test("a second manifest is refused while one is being applied", async () => {
 
 test("until all agents are upgraded, manifests, images and secrets are refused", async () => {
   await using api = new FakeApi();
-  await api.createCluster({ level: 3 });
+  await api.createCluster();
   const calls = [
     ["GET", "manifest"],
     ["POST", "manifest/diff", { manifest: {} }],

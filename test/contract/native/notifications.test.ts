@@ -11,7 +11,6 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { Network } from "#agent/lib/outbound/address-filter.ts";
 import { Notifier } from "#agent/telemetry/notifications/notifier.ts";
 import { receiversOf } from "#agent/telemetry/notifications/receivers.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { ADMIN, FakeApi, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
 
@@ -42,7 +41,7 @@ async function configure(channel: string, secret = urlOf()) {
   return send("PATCH", "settings", { settings: { [`notify.${channel}_secret`]: channel } });
 }
 
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   [requests, respond] = [[], (_request, response) => response.end("ok")];
   server = createServer((request, response) => {
     void text(request).then((body) => {
@@ -52,7 +51,7 @@ beforeEach(async ({ task }) => {
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   api = new FakeApi({}, { secrets, notifications: { test: () => notifier.test() } });
-  await api.createCluster({ level: task.meta.level ?? SUPPORTED_LEVEL });
+  await api.createCluster();
   options = { allowed: [{ family: "ipv4", address: "127.0.0.1", prefixLength: 32 }] };
   dataDir = await mkdtemp(join(tmpdir(), "muster-notify-"));
   const { registry, membership, clock, log } = api;
@@ -168,8 +167,4 @@ test("a setting takes only the name of an existing secret, whose removal then wa
   const removal = await send("DELETE", "dry-run/muster/v1/secrets/webhook");
   expect(removal.body).toContain("That breaks the setting notify.webhook_secret");
   expect(JSON.stringify(api.log.lines)).not.toContain(TOKEN);
-});
-
-test("until all agents are upgraded, no URL can be set", { meta: { level: 5 } }, async () => {
-  expect((await configure("webhook")).body).toContain("upgrade_required");
 });

@@ -20,7 +20,7 @@ const member = () => [...api.registry.state.members.values()][0] ?? expect.unrea
 
 async function createCluster(software_version: string, level = SUPPORTED_LEVEL): Promise<void> {
   api = new FakeApi({}, { settings: { ...SETTINGS_STUB, validate } });
-  await api.createCluster({ level });
+  await api.createCluster();
   await api.registry.submit(
     { type: "member.update", peer: member().peer, software_version },
     { by: "agent" },

@@ -33,8 +33,8 @@ export class OrchestratorCli {
     });
   }
 
-  static async start(options?: { readonly level?: number }): Promise<OrchestratorCli> {
-    const line = new OrchestratorCli(await OrchestratorFixture.start(options));
+  static async start(): Promise<OrchestratorCli> {
+    const line = new OrchestratorCli(await OrchestratorFixture.start());
     line.#server.listen(0, "127.0.0.1");
     await once(line.#server, "listening");
     return line;

@@ -14,8 +14,8 @@ let line: OrchestratorCli;
 let api: OrchestratorFixture;
 const muster = (text: string, ...more: readonly string[]): Promise<string> => line.muster(text, ...more);
 
-beforeEach(async ({ task }) => {
-  line = await OrchestratorCli.start(task.meta);
+beforeEach(async () => {
+  line = await OrchestratorCli.start();
   api = line.api;
 });
 afterEach(() => line.close());
@@ -184,10 +184,6 @@ describe("errors suggest the next step", () => {
     expect(await muster("topology apply")).toBe(
       "muster: the uri of the node uuid-1: must be HOST:PORT, without credentials; nothing was applied; fix the staged topology with `muster nodes change`, `muster replicasets` or `muster sharding`",
     );
-  });
-
-  test("a cluster that is being upgraded", { meta: { level: 1 } }, async () => {
-    expect(await muster("topology apply")).toMatch(/^muster: .*tnt1\.public\.i/);
   });
 });
 

@@ -22,8 +22,8 @@ function running(uuid: string, more: Partial<EngineReport> = {}): EngineStatus {
   return { uuid, applied: 1, error: null, report };
 }
 
-beforeEach(async ({ task }) => {
-  api = await OrchestratorFixture.start(task.meta);
+beforeEach(async () => {
+  api = await OrchestratorFixture.start();
   api.alive.add("peer-3");
   await api.call("POST", "/api/v1/zone", { name: "zone 1" });
   for (const [i, uuid] of ["a", "b", "c"].entries()) {
@@ -210,19 +210,4 @@ describe("the configuration for vshard", () => {
     await api.call("POST", "/api/v1/sharding/cfg");
     expect(Object.keys((await sharded()).data.sharding as object)).toEqual([SET]);
   });
-
-  test(
-    "before rules level 5, rejects a login that vshard cannot parse, without revealing it",
-    { meta: { level: 4 } },
-    async () => {
-      await api.call("POST", "/api/v1/sharding/cfg");
-      await api.call("PUT", "/api/v1/registry/node/a", { user: "app:hu@sh" });
-      const { error } = await sharded();
-      expect(error).toMatchObject({
-        message: "cfg_error",
-        details: expect.stringMatching(/^the user of the node a: may consist/),
-      });
-      expect(error.details).not.toContain("hu@sh");
-    },
-  );
 });

@@ -6,8 +6,8 @@ import { OrchestratorFixture, type OrchestratorResponse } from "./orchestrator-f
 // defines only the names; their place in the body, status and code are defined in docs/reference/api/COMMON.md.
 
 let api: OrchestratorFixture;
-beforeEach(async ({ task }) => {
-  api = await OrchestratorFixture.start(task.meta);
+beforeEach(async () => {
+  api = await OrchestratorFixture.start();
   for (const name of ["one", "two", "empty"]) await api.call("POST", "/api/v1/zone", { name });
   await api.call("POST", "/api/v1/registry/node", { ...NODE, uuid: "uuid-1" });
 });
@@ -284,19 +284,6 @@ describe("access control", () => {
     ["POST", "/api/v1/clean/cfg", undefined],
     ["POST", "/api/v1/clean/all", undefined],
   ];
-
-  test.each(WRITES.filter(([, path]) => !/zone|registry/.test(path)))(
-    "%s %s returns upgrade_required until all members are upgraded",
-    { meta: { level: 1 } },
-    async (method, path, body) => {
-      const before = api.registry.state.index;
-      const response = await api.call(method, path, body);
-      expect(response).toMatchObject(failure(503, 1503, "upgrade_required"));
-      expect(response.json.error.details).toContain("tnt1.public.i");
-      expect(Number(response.headers["retry-after"])).toBeGreaterThan(0);
-      expect(api.registry.state.index).toBe(before);
-    },
-  );
 
   test("missing or wrong credentials return 401", async () => {
     for (const authorization of [undefined, "Basic eDp5", "Bearer x"]) {

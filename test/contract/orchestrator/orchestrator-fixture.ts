@@ -25,8 +25,6 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 const ADMIN = basic("admin@example.com:secret");
 /** The orchestrator API does not use metrics. */
@@ -50,7 +48,7 @@ export class OrchestratorFixture {
   readonly registry = new LocalRegistry();
   readonly clock = new FakeClock();
   readonly log = new RecordingLog();
-  /** Key that encrypts database logins once the rules level is raised. */
+  /** Key that encrypts database logins. */
   readonly loginKey = LoginKey.generate();
   /** Login encryption keys available to this agent. */
   readonly loginKeys = new Map([[this.loginKey.id, this.loginKey]]);
@@ -84,7 +82,7 @@ export class OrchestratorFixture {
     { bootstrapAllowFrom: [] },
   );
 
-  static async start({ level = SUPPORTED_LEVEL } = {}): Promise<OrchestratorFixture> {
+  static async start(): Promise<OrchestratorFixture> {
     const orchestrator = new OrchestratorFixture();
     const { registry } = orchestrator;
     await registry.submit(makeCluster(), { by: "agent" });
@@ -109,7 +107,10 @@ export class OrchestratorFixture {
     }
     orchestrator.bootstrap.uid = 1;
     orchestrator.bootstrap.state = completed();
-    if (level > 1) await orchestrator.raiseLevel(level);
+    await registry.submit(
+      { type: "login_key.use", id: orchestrator.loginKey.id, instead_of: null, as_of: 0 },
+      { by: "agent" },
+    );
     await orchestrator.#app.ready(["orchestrator"]);
     return orchestrator;
   }
@@ -118,21 +119,6 @@ export class OrchestratorFixture {
   backups: readonly FoundBackup[] = [];
   /** Live hosts that do not respond to backup queries. */
   readonly unresponsiveBackupPeers = new Set<string>();
-
-  /** Upgrades all members, raises the rules level and activates the login key. */
-  async raiseLevel(level = SUPPORTED_LEVEL): Promise<void> {
-    const { registry, loginKey } = this;
-    for (const peer of registry.state.members.keys())
-      await registry.submit(
-        { type: "member.update", peer, software_version: SOFTWARE_VERSION },
-        { by: "agent" },
-      );
-    await registry.raiseLevel(level);
-    await registry.submit(
-      { type: "login_key.use", id: loginKey.id, instead_of: null, as_of: 0 },
-      { by: "agent" },
-    );
-  }
 
   /** Sends a request as curl does: a JSON body with a form Content-Type. A string body is sent verbatim. */
   async call(

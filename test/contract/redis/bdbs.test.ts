@@ -14,9 +14,9 @@ const MINIMAL_BDB = { name: "test-database", type: "redis", memory_size: SIZE };
 
 let api: FakeApi;
 let other: string;
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster(task.meta);
+  await api.createCluster();
   other = await api.addMember();
   await submitOk({ type: "member.activate", peer: other });
   for (const peer of [SELF_PEER, other]) reportHost(peer);
@@ -81,7 +81,7 @@ async function completeCreation(uid: number, nodes = ["a"]): Promise<void> {
   const members = nodes.map((uuid, i) => ({ uuid, master: i === 0 }));
   const { replicaset: uuid, name } = set;
   await submitOk({ type: "replicaset.create", uuid, uid, name, port: 10_000, nodes: members });
-  await submitOk({ type: "config.apply_set", uuid });
+  await submitOk({ type: "config.apply" });
   await finishJob(job?.id ?? 0);
 }
 
@@ -142,7 +142,7 @@ describe("POST /v1/bdbs", () => {
     const [uuid = ""] = api.registry.state.replicaSets.keys();
     const nodes = [{ uuid: "a", master: true }, { uuid: "b" }];
     await submitOk({ type: "replicaset.update", uuid, nodes, promise: "safe" });
-    await submitOk({ type: "config.apply_set", uuid });
+    await submitOk({ type: "config.apply" });
     const durable = { data_persistence: "aof", aof_policy: "appendfsync-always" };
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject(durable);
     expect((await call("PUT", "/v1/bdbs/1", { name: "renamed" })).json).toMatchObject(durable);
@@ -415,13 +415,6 @@ describe("PUT /v1/bdbs/{uid}", () => {
     expect(orders()).toMatchObject([{ order: { what: "change_database", user } }]);
   });
 
-  test("below rules level 4, stages the password before the job", { meta: { level: 3 } }, async () => {
-    expect((await put({ authentication_redis_pass: "new" })).status).toBe(200);
-    expect(api.registry.state.nodes.get("a")?.user).toBe("default:new");
-    expect(orders()).toMatchObject([{ order: { what: "change_database" } }]);
-    expect(JSON.stringify([...api.registry.state.jobs.values()])).not.toContain("default:new");
-  });
-
   test.each<[object, string, number?]>([
     [{ uid: 2 }, "setting_not_supported"],
     [{ port: 80 }, "port_unavailable"],
@@ -481,7 +474,7 @@ describe("a database", () => {
     expect(await call("DELETE", "/v1/bdbs/1")).toMatchObject(busy);
     const [uuid = ""] = api.registry.state.replicaSets.keys();
     await submitOk({ type: "replicaset.delete", uuid });
-    await submitOk({ type: "config.apply_set", uuid });
+    await submitOk({ type: "config.apply" });
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject({ status: "delete-pending" });
     // The database is deleted even if its final backup fails.
     const outcome = { ok: false as const, error: NO_FREE_PORT };

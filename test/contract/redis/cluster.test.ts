@@ -8,9 +8,9 @@ import { CREATE_REQUEST } from "./bootstrap-examples.ts";
 // Tests the Redis Enterprise cluster, policy, license and schema routes that clients use after bootstrap.
 
 let api: FakeApi;
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster(task.meta);
+  await api.createCluster();
 });
 afterEach(async () => {
   await api[Symbol.asyncDispose]();
@@ -83,18 +83,6 @@ describe("/v1/cluster", () => {
     expect((await create()).statusCode).toBe(200);
     expect((await put("/v1/cluster", { password_min_length: 1 })).json()).toEqual(DEFAULT_CLUSTER);
   });
-
-  test(
-    "with older agents, password_min_length returns 503 unless unchanged",
-    { meta: { level: 1 } },
-    async () => {
-      for (const path of ["/v1/cluster", "/v1/cluster?dry_run"]) {
-        const response = await put(path, { password_min_length: 8 });
-        expect([response.statusCode, response.json().error_code]).toEqual([503, "upgrade_required"]);
-      }
-      expect((await put("/v1/cluster", DEFAULT_CLUSTER)).statusCode).toBe(200);
-    },
-  );
 
   test.each([
     ["password_complexity", true, false],

@@ -34,8 +34,8 @@ interface Action {
 }
 
 let api: SenlinFixture;
-beforeEach(async ({ task }) => {
-  api = await SenlinFixture.started(task.meta);
+beforeEach(async () => {
+  api = await SenlinFixture.started();
   await api.requestOk("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -324,59 +324,6 @@ describe("policies", () => {
     expect(healed).toMatchObject({ id: victim?.id, status: "ACTIVE" });
     expect(healed?.physical_id).not.toBe(victim?.physical_id);
   });
-
-  test(
-    "without spare nodes, a load balancing policy adds running nodes and removes them before they stop",
-    { meta: { level: 2 } },
-    async () => {
-      const { id } = await create({ desired_capacity: 2 });
-      const properties = { vip: { protocol_port: 8080 } };
-      const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
-      const policy = { name: "lb", spec };
-      const made = await api.requestOk<{ policy: { id: string } }>("POST", "/v1/policies", { policy });
-      expect(await runAction({ policy_attach: { policy_id: "lb" } })).toMatchObject({
-        status: "FAILED",
-        status_reason: "No host has a load balancer; install haproxy and set balancer_listen.",
-      });
-      api.balancer = "10.9.8.7";
-      await api.settle();
-      expect(await runAction({ policy_attach: { policy_id: "lb" } })).toMatchObject({ status: "SUCCEEDED" });
-      expect(await cluster()).toMatchObject({
-        data: { loadbalancers: { [made.policy.id]: { vip_address: "10.9.8.7" } } },
-      });
-      const members = async () => {
-        const { nodes: all } = (await api.request("GET", "/v1/nodes")).json<{ nodes: { data: object }[] }>();
-        return all.filter(({ data }) => "lb_member" in data);
-      };
-      expect(await members()).toHaveLength(2);
-
-      await api.request("POST", "/v1/clusters/c1/actions", { scale_in: {} });
-      expect(await members()).toHaveLength(1);
-      expect([...api.registry.state.instances.values()].map(({ wanted: desired }) => desired)).toEqual([
-        "up",
-        "up",
-      ]);
-      await api.settle();
-      expect([await members(), await nodes()]).toMatchObject([[{ cluster_id: id }], [{ cluster_id: id }]]);
-
-      // A rolling update also removes each batch from the load balancer first.
-      await runAction({ scale_out: { count: 2 } });
-      await attach("batch", { min_in_service: 2, pause_time: 1 });
-      await api.requestOk("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
-      const before = new Set(api.registry.state.instances.keys());
-      await api.request("PATCH", "/v1/clusters/c1", { cluster: { profile_id: "p2" } });
-      expect([(await members()).length, new Set(api.registry.state.instances.keys())]).toEqual([2, before]);
-      await api.settle(20);
-      expect(await members()).toHaveLength(3);
-      expect(before.intersection(new Set(api.registry.state.instances.keys())).size).toBe(0);
-
-      await api.requestOk("POST", "/v1/clusters", { cluster: { name: "c2", profile_id: "p1" } });
-      expect(await runAction({ policy_attach: { policy_id: "lb" } }, "c2")).toMatchObject({
-        status: "FAILED",
-        status_reason: expect.stringContaining("Port 8080 is already used by scaling group c1"),
-      });
-    },
-  );
 
   test("placement policies apply region caps and reject unknown zones", async () => {
     const [region, zone] = [[{ name: "RegionOne", cap: 2 }], [{ name: "Narnia" }]];

@@ -5,8 +5,8 @@ import { seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { SenlinFixture } from "./senlin-fixture.ts";
 
 let api: SenlinFixture;
-beforeEach(async ({ task }) => {
-  api = await SenlinFixture.started(task.meta);
+beforeEach(async () => {
+  api = await SenlinFixture.started();
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
@@ -107,34 +107,3 @@ test("a Heat stack profile is accepted, but its nodes fail", async () => {
   const message = "Cannot update a cluster to a different profile type, operation aborted.";
   expect(changed.json()).toMatchObject({ error: { code: 400, message } });
 });
-
-test("timeout_member_data requires rules level 3", { meta: { level: 2 } }, async () => {
-  const properties = { vip: { timeout_member_data: 7_200_000 } };
-  const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
-  const make = () => api.request("POST", "/v1/policies", { policy: { name: "slow", spec } });
-  expect((await make()).statusCode).toBe(503);
-  await api.registry.raiseLevel(3);
-  expect((await make()).statusCode).toBe(201);
-});
-
-test(
-  "user_data is limited to 1 KiB below rules level 3 and to 64 KiB from it",
-  { meta: { level: 2 } },
-  async () => {
-    const make = (name: string, length: number) =>
-      createProfile(name, "os.nova.server", { image: "i", flavor: "m1.nano", user_data: "x".repeat(length) });
-    expect((await make("early", 2000)).statusCode).toBe(201);
-    expect(await createNode("n1", "early")).toMatchObject({
-      status: "ERROR",
-      status_reason: expect.stringContaining(
-        "Parameter 'user_data' is limited to 1024 characters until",
-      ) as string,
-    });
-    await api.registry.raiseLevel(3);
-    expect((await make("long", 65_536)).statusCode).toBe(201);
-    expect(await createNode("n2", "long")).toMatchObject({ status: "ACTIVE" });
-    const refused = await make("longer", 65_537);
-    expect(refused.statusCode).toBe(400);
-    expect(refused.payload).toContain("Parameter 'user_data' must be at most 65536 characters");
-  },
-);

@@ -11,7 +11,6 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { startPlanner } from "#test/support/fakes/start-planner.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 const MIB = 1024 * 1024;
 
@@ -39,14 +38,12 @@ export class SenlinFixture extends FakeApi {
   /** Starts the fixture. `webhooksTo` corresponds to the `senlin.webhooks_to` setting. */
   static async started({
     webhooksTo = [],
-    level = SUPPORTED_LEVEL,
     ...options
   }: Partial<RestApiOptions> & {
     readonly webhooksTo?: readonly Network[];
-    readonly level?: number;
   } = {}): Promise<SenlinFixture> {
     const clustering = new SenlinFixture(options);
-    await clustering.createCluster({ level });
+    await clustering.createCluster();
     clustering.#publishReport();
     const handlers = [deletionHookHandler(clustering, { allowed: webhooksTo })];
     clustering.#tasks = new HostTasks(clustering, { self: SELF_PEER, handlers });

@@ -79,7 +79,7 @@ async function create(uuid: string, name: string, port: number): Promise<void> {
     });
   await submit(
     { type: "replicaset.create", uuid, name, port, nodes, copies: nodes.length },
-    { type: "config.apply_set", uuid },
+    { type: "config.apply" },
   );
   const { version = 0 } = appliedConfiguration(api.registry.state) ?? {};
   await submit({
@@ -95,8 +95,8 @@ async function create(uuid: string, name: string, port: number): Promise<void> {
 const applied = () => appliedConfiguration(api.registry.state)?.replicaSets.map(({ name }) => name);
 
 /** Configuration version 1 contains the database `shop`; version 2 adds `cache`. */
-beforeEach(async ({ task }) => {
-  api = await SenlinFixture.started(task.meta);
+beforeEach(async () => {
+  api = await SenlinFixture.started();
   const engines = NODES.map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
   await submit({ type: "member.update", peer: SELF_PEER, engines }, { type: "zone.create", name: "default" });
   await create(SHOP, "shop", 10_000);
@@ -432,13 +432,6 @@ describe("a memory limit below current usage", () => {
     expect((await change({ read_port: 10_100 })).statusCode).toBe(202);
   });
 
-  test("needs force when it is staged, whatever applies it", { meta: { level: 5 } }, async () => {
-    await call("PUT /api/v1/registry/node/shop-b", { cfg: { maxmemory: "8mb" } });
-    expect((await call("POST /api/v1/version")).statusCode).toBe(409);
-    expect((await change({ read_port: 10_100 })).statusCode).toBe(409);
-    expect((await call("POST /api/v1/version?force=true")).statusCode).toBe(200);
-  });
-
   test("is assumed for an unresponsive database, but not for an empty one", async () => {
     api.databases.clear();
     expect((await change({ memory_mb: 128 })).statusCode).toBe(409);
@@ -520,16 +513,6 @@ test("a password change in Redis's API that fails leaves nothing staged", async 
   expect([jobs.get(1)?.status, nodes.get("cache-a")?.user]).toEqual(["error", "default:old"]);
 });
 
-test(
-  "below rules level 4, rejects a rollback or clean that would affect a managed database",
-  { meta: { level: 3 } },
-  async () => {
-    for (const path of ["version/1/rollback?force=true", "clean/all"])
-      expect((await call(`POST /api/v1/${path}`)).json().error.message).toBe("upgrade_required");
-    expect((await call("POST /api/v1/version/2/rollback")).statusCode).toBe(200);
-  },
-);
-
 describe("managed databases", () => {
   const diff = async () => (await call("GET /api/v1/version/diff")).json().data.changes;
   const primary = () => api.registry.state.masters.get(SHOP);
@@ -599,7 +582,7 @@ describe("managed databases", () => {
     await release("shop-b");
     await submit({ type: "master.released", replicaset: SHOP, term: primary()?.term ?? 0, position: "1" });
     expect(await diff()).toEqual([]);
-    await submit({ type: "config.apply_set", uuid: CACHE });
+    await submit({ type: "config.apply" });
     expect(primary()).toMatchObject({ node: "shop-b", version: 3 });
     await call("POST /api/v1/version/1/rollback");
     expect(appliedConfiguration(api.registry.state)?.replicaSets[0]?.master).toBe("shop-b");
@@ -609,7 +592,7 @@ describe("managed databases", () => {
 
   test("without a primary, only a forced switch counts as giving up data", async () => {
     await release(null);
-    await submit({ type: "config.apply_set", uuid: CACHE });
+    await submit({ type: "config.apply" });
     expect(primary()?.endedIn).toBe(3);
     const response = await call("POST /muster/v1/dry-run/muster/v1/databases/sets/shop/switch", {
       to: "shop-b",

@@ -113,11 +113,11 @@ const VIEWER_NON_GETS = [
 
 let api: FakeApi;
 let routes: Route[][];
-beforeEach(async ({ task }) => {
+beforeEach(async () => {
   api = new FakeApi();
   routes = [];
   api.app.onServer((app) => routes.push(app.declared));
-  await api.createCluster(task.meta);
+  await api.createCluster();
   await api.addViewer();
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -140,11 +140,6 @@ async function withOperator(): Promise<void> {
   expect((await addOperator()).json()).toMatchObject({ role: "operator", role_uids: [100] });
   expect((await call(VIEWER, "GET", "/v1/roles/100")).json().name).toBe("Operator");
 }
-
-test("the operator role requires rules level 3", { meta: { level: 2 } }, async () => {
-  const refused = await addOperator();
-  expect([refused.statusCode, refused.json().error_code]).toEqual([503, "upgrade_required"]);
-});
 
 /** Calls each selected route and returns the routes' names, sorted and split by whether the status was 403. */
 async function probe(headers: Record<string, string>, isSelected: (route: Route) => boolean) {

@@ -87,7 +87,7 @@ test("only administrators see the password of a database", async () => {
       port: 10_000,
       nodes: [{ uuid: "db", master: true }],
     },
-    { type: "config.apply_set", uuid: "set" },
+    { type: "config.apply" },
   ];
   for (const command of commands)
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });

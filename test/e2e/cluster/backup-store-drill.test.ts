@@ -7,12 +7,7 @@ import { expect, test } from "vitest";
 import type { StoredIncarnationList } from "#shared/contract/backup-incarnations.ts";
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 
@@ -46,7 +41,6 @@ test.runIf(HAS_AGE)(
 
     await production.start();
     await formCluster([production]);
-    await untilSupportedLevel(production);
     await on(production, "muster config set database.backup_interval_h=0; muster databases create shop");
     await backUp(production, "production");
     const before = (await readdir(join(store, "registry")).catch(() => [])).length;
@@ -121,7 +115,6 @@ test("apply uploads an image's file again when no host has it", async () => {
   const host = await fleet.add();
   await host.start();
   await formCluster([host]);
-  await untilSupportedLevel(host);
   await writeFile(join(fleet.root, "app"), "#!/bin/sh\n");
   const apply = (flags = "") =>
     runShellOn(host, `echo 'images: { app: { file: app } }' | muster apply -f - ${flags}`, fleet.root);

@@ -6,12 +6,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import type { ImageList } from "#shared/contract/images-and-secrets.ts";
 import type { Leftover } from "#shared/model/leftovers.ts";
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 
@@ -29,7 +24,6 @@ beforeAll(async () => {
   [own, other] = [await fleet.add(), await fleet.add()];
   await Promise.all([own.start(), other.start()]);
   await formCluster([own, other]);
-  await untilSupportedLevel(own, other);
 }, 120_000);
 afterAll(() => stack.disposeAsync());
 

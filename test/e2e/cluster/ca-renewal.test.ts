@@ -15,7 +15,6 @@ import {
   MAIN,
   TestFleet,
   untilCertified,
-  untilSupportedLevel,
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
@@ -59,7 +58,6 @@ test("clients with both certificates never fail while the CA is renewed", { time
   await using fleet = await TestFleet.create();
   const agents = await fleet.startCluster(3);
   const [one, two] = agents as [AgentProcess, AgentProcess];
-  await untilSupportedLevel(...agents);
   await untilCertified(agents);
   const cli = new MusterCommand(one);
   const shell = (script: string) => runShellOn(one, script, fleet.root);
@@ -148,7 +146,6 @@ test(
     await older.stop();
     older.main = MAIN;
     await older.start();
-    await untilSupportedLevel(older, current);
     await on(older, "muster ca renew --overlap; muster ca > ca.pem; muster backup save registry.backup");
     await Promise.all([older.stop("SIGKILL"), current.stop("SIGKILL")]);
 

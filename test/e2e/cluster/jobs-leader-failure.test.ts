@@ -5,12 +5,7 @@ import { expect, test } from "vitest";
 
 import type { Job } from "#shared/contract/jobs.ts";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
-import {
-  leaderOf,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 // Runs jobs with every step type on real agents (see job-test-agent.ts). Unit tests cover a leader failure after each
 // individual job transition, in virtual time.
@@ -27,7 +22,6 @@ test("a job completes exactly once although the leader is killed", async () => {
   await using fleet = await TestFleet.create({ main: bundle.main });
   const agents = await fleet.startCluster(3);
   const [first] = agents as [AgentProcess];
-  await untilSupportedLevel(first);
 
   for (const [i, moment] of KILL_POINTS.entries()) {
     const id = i + 1;

@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 
 import { expect, test, vi } from "vitest";
 
-import { leaderOf, TestFleet, untilSupportedLevel } from "#test/support/fleet/agent-processes.ts";
+import { leaderOf, TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
@@ -31,7 +31,6 @@ test("three agents report a dead leader, a lost quorum, and the end of both, onc
 
   await using fleet = await TestFleet.create({ env: { MUSTER_SENLIN_WEBHOOKS_TO: "127.0.0.1/32" } });
   const agents = await fleet.startCluster(3);
-  await untilSupportedLevel(...agents);
   const first = await leaderOf(agents);
   const typing = { "muster secrets": `echo ${url} | muster secrets` };
   const output = await runShellOn(first, printed("MONITORING", "muster secrets set chat", typing));

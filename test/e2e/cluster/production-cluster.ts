@@ -16,7 +16,6 @@ import {
   killProcessesUnder,
   processesUnder,
   TestFleet,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -90,7 +89,6 @@ export async function startProduction(stack: AsyncDisposableStack) {
   const hosts = [await addHost(), await addHost()] as const;
   await Promise.all(hosts.map((one) => one.start()));
   await formCluster(hosts);
-  await untilSupportedLevel(...hosts);
   const on = (host: AgentProcess, script: string) => runShellOn(host, script, root);
   const [first] = hosts;
   await writeFile(

@@ -10,7 +10,6 @@ import {
   formCluster,
   killProcessesUnder,
   TestFleet,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -55,7 +54,6 @@ beforeAll(async () => {
   [host] = old;
   await Promise.all(old.map((agent) => agent.start()));
   await formCluster(old);
-  await untilSupportedLevel(...old);
   await writeFile(join(root, "app"), "#!/bin/sh\n");
   await typed(`
     muster databases create shop --replicas 2 --memory 64M --option maxclients=77

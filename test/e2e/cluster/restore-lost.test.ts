@@ -6,12 +6,7 @@ import { expect, test } from "vitest";
 import type { BackupCoverage } from "#shared/contract/backup-coverage.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
-import {
-  formCluster,
-  killProcessesUnder,
-  TestFleet,
-  untilSupportedLevel,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, killProcessesUnder, TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 
@@ -42,7 +37,6 @@ test("one command restores all lost data, continues past a failure, and spares w
 
   await host.start();
   await formCluster([host]);
-  await untilSupportedLevel(host);
   await typed(`muster config set database.backup_interval_h=0
     echo 'databases: { shop: { backup_interval_h: 1 }, orders: {}, cache: { backup_interval_h: 0 } }' | muster apply -f -`);
   for (const name of ["shop", "orders"]) await withKey(name, name);

@@ -15,13 +15,7 @@ import {
 } from "#test/support/clients/browser.ts";
 import { call } from "#test/support/clients/http-client.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import {
-  ADMIN,
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { ADMIN, formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 
 // Tests the pages of an application that a manifest describes, with real agents, load balancers and a database.
@@ -98,7 +92,6 @@ tasks:
     [agent] = agents as [AgentProcess];
     await Promise.all(agents.map((one) => one.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     port = await freePorts(agent.address, 1);
     await writeFile(join(fleet.root, "app.py"), APP, { mode: 0o755 });
     await release("theme-1");

@@ -15,13 +15,7 @@ import {
 } from "#test/support/clients/browser.ts";
 import { call } from "#test/support/clients/http-client.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import {
-  ADMIN,
-  AUTH,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { ADMIN, AUTH, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { WebServer } from "#test/support/instances/nginx-server.ts";
 import { blocksIn, readPage } from "#test/support/manual/doc-commands.ts";
@@ -60,7 +54,6 @@ describe.skipIf(!HAS_PROGRAMS)("behind nginx", () => {
       "nginx responds",
       async () => (await call(`${origin}/muster/muster/v1/health/live`)).status === 200,
     );
-    await untilSupportedLevel(agent);
     await new MusterCommand(agent).runJson("instances", "create", "first", "--image", "echo");
   });
   afterAll(() => stack.disposeAsync());

@@ -1,19 +1,13 @@
 import { expect, test } from "vitest";
 
 import { auditPage, CHROMIUM, logIn, nextNotice, press, TestBrowser } from "#test/support/clients/browser.ts";
-import {
-  ADMIN,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { ADMIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 test.skipIf(CHROMIUM === null)(
   "the form creates a safe PostgreSQL with its disk and extensions",
   async () => {
     await using fleet = await TestFleet.create();
     const [agent] = (await fleet.startCluster(1)) as [AgentProcess];
-    await untilSupportedLevel(agent);
     await using browser = await TestBrowser.start();
     const page = await browser.open(agent.url);
     await logIn(page, ADMIN);

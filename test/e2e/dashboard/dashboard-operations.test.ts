@@ -22,7 +22,6 @@ import {
   formCluster,
   TestFleet,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
@@ -69,7 +68,6 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
     agent.env["MUSTER_BALANCER_LISTEN"] = agent.address;
     await Promise.all(agents.map((one) => one.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     cli = new MusterCommand(agent);
     await cli.databases("create", "shop", "--replicas", "3");
     browser = stack.use(await TestBrowser.start());

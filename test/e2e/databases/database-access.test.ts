@@ -12,7 +12,6 @@ import {
   killProcessesUnder,
   TestFleet,
   untilCertified,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -32,7 +31,6 @@ beforeAll(async () => {
   agents = await stack.use(await TestFleet.create()).startCluster(3);
   [own] = agents as [AgentProcess];
   cli = new MusterCommand(own);
-  await untilSupportedLevel(...agents);
   await untilCertified(agents);
   ca = (await cli.run("ca")).out;
 });

@@ -4,13 +4,7 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
 import { UnmanagedRedis } from "#test/integration/engines/unmanaged-redis-fixture.ts";
-import {
-  AUTH,
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
@@ -77,7 +71,6 @@ beforeAll(async () => {
   await formCluster(agents);
   const [first] = agents as [AgentProcess];
   cli = new MusterCommand(first);
-  await untilSupportedLevel(...agents);
   await first.post("/api/v1/zone", { name: "zone" });
   const sets = ["old", "secure"].map((prefix) => unmanaged.filter(({ name }) => name.startsWith(prefix)));
   for (const databases of [...KINDS.map((kind) => declared.filter((one) => one.kind === kind)), ...sets])

@@ -12,7 +12,6 @@ import {
   formCluster,
   TestFleet,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 
@@ -33,7 +32,6 @@ beforeAll(async () => {
     await once(stack.use(createServer()).listen({ host: agents[2]?.address, port }), "listening");
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  await untilSupportedLevel(...agents);
 });
 beforeEach(async () => {
   for (const agent of agents) await untilClusterHealthy(agent, agents.length);

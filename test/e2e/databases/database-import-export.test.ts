@@ -8,13 +8,7 @@ import { createClient } from "redis";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import {
-  AUTH,
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
@@ -63,7 +57,6 @@ beforeAll(async () => {
   agents = await Promise.all([1, 2].map(() => fleet.add({ MUSTER_DATABASE_BACKUP_PATH: share })));
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  await untilSupportedLevel(...agents);
   [own] = agents as [AgentProcess];
   cli = new MusterCommand(own);
 });

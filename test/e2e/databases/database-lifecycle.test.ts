@@ -9,12 +9,7 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { killWithWatchdog } from "#test/support/database-hosts.ts";
 import { commandsOf, savingManifest, printed } from "#test/support/manual/doc-commands.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
@@ -43,7 +38,6 @@ beforeAll(async () => {
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   cli = new MusterCommand(agents[0] as AgentProcess);
-  await untilSupportedLevel(...agents);
 });
 afterAll(() => stack.disposeAsync());
 

@@ -11,7 +11,6 @@ import {
   leaderOf,
   TestFleet,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import type { ApiResponse } from "#test/support/clients/http-client.ts";
@@ -28,7 +27,6 @@ beforeAll(async () => {
   agents = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  await untilSupportedLevel(...agents);
 });
 afterAll(() => stack.disposeAsync());
 

@@ -12,7 +12,6 @@ import {
   formCluster,
   TestFleet,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 
@@ -75,7 +74,6 @@ describe.each(["redis", "tarantool"])("%s", (engine) => {
     agents = [await fleet.add(), await fleet.add(), await fleet.add()];
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     const [first] = agents;
     for (const [name, replicas] of Object.entries({ shop: 3, cache: 1 })) {
       await untilJobSucceeds(

@@ -7,12 +7,7 @@ import { promisify } from "node:util";
 import { expect, test, vi } from "vitest";
 
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import {
-  killProcessesUnder,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { killProcessesUnder, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 const LONG = { timeout: 90_000, interval: 100 };
 const cwd = fileURLToPath(new URL("../../support/clients/queues/", import.meta.url));
@@ -32,7 +27,6 @@ test.skipIf(!areInstalled)(
   async () => {
     await using fleet = await TestFleet.create();
     const agents = await fleet.startCluster(3);
-    await untilSupportedLevel(...agents);
     const [own] = agents as [AgentProcess];
     const cli = new MusterCommand(own);
     // The applications use the printed URL of one host. Its own replica is never the one that is lost.

@@ -9,7 +9,6 @@ import {
   formCluster,
   killProcessesUnder,
   TestFleet,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { EXTRA_REDIS_VERSIONS } from "#test/support/engine-versions.ts";
@@ -48,7 +47,6 @@ describe.skipIf(OLDER === undefined || NEWER === undefined)("a database with one
     for (const version of [NEWER, OLDER, OLDER]) await install(await fleet.add(), version);
     await Promise.all(fleet.agents.map((agent) => agent.start()));
     await formCluster(fleet.agents);
-    await untilSupportedLevel(...fleet.agents);
     newer = fleet.agents[0] as AgentProcess;
     cli = new MusterCommand(newer);
     const { password } = await cli.databases("create", "shop", "--durability", "safe");

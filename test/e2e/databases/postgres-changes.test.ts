@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { connectToPostgres } from "#test/integration/engines/postgres-fixture.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import { TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 // Changes of a PostgreSQL on three agents, while a client writes.
@@ -42,7 +42,6 @@ async function writeUntil(signal: AbortSignal): Promise<void> {
 beforeAll(async () => {
   const fleet = stack.use(await TestFleet.create());
   const agents = await fleet.startCluster(3);
-  await untilSupportedLevel(...agents);
   cli = new MusterCommand(agents[0] as AgentProcess);
   const manifest = join(fleet.root, "shop.yaml");
   await writeFile(

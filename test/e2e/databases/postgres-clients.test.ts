@@ -15,7 +15,6 @@ import {
   killProcessesUnder,
   TestFleet,
   untilCertified,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -43,7 +42,6 @@ let agents: AgentProcess[];
 
 beforeAll(async () => {
   agents = await stack.use(await TestFleet.create()).startCluster(3);
-  await untilSupportedLevel(...agents);
   await untilCertified(agents);
 });
 afterAll(() => stack.disposeAsync());

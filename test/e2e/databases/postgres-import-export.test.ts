@@ -10,7 +10,7 @@ import { findInstallations } from "#agent/databases/engines/postgres/installatio
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { connectToPostgres } from "#test/integration/engines/postgres-fixture.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import { TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { commandsOf, printed } from "#test/support/manual/doc-commands.ts";
 
@@ -29,7 +29,6 @@ describe.skipIf(installation === undefined)("moving a PostgreSQL's data", () => 
   beforeAll(async () => {
     const fleet = stack.use(await TestFleet.create());
     const agents = await fleet.startCluster(2);
-    await untilSupportedLevel(...agents);
     [own] = agents as [AgentProcess];
     [cli, directory] = [new MusterCommand(own), join(fleet.root, "user")];
     await mkdir(directory);

@@ -12,7 +12,6 @@ import {
   formCluster,
   killProcessesUnder,
   TestFleet,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
@@ -54,7 +53,6 @@ async function startShop(stack: AsyncDisposableStack) {
   };
   const host = await addHost();
   await formCluster([host]);
-  await untilSupportedLevel(host);
   const shop = clientOf(host);
   await shop.run("muster databases create shop --engine postgres --disk 1G");
   await expect.poll(shop.spans, LONG).toHaveLength(1);

@@ -9,7 +9,6 @@ import {
   formCluster,
   TestFleet,
   untilJobSucceeds,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 
@@ -34,7 +33,6 @@ beforeAll(async () => {
   for (let n = 0; n < 3; n += 1) agents.push(await fleet.add());
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  await untilSupportedLevel(...agents);
 });
 afterAll(async () => {
   await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));

@@ -8,13 +8,7 @@ import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } fro
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
-import {
-  AUTH,
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { sendSentinelCommand, primaryBySentinel } from "#test/support/clients/sentinel-client.ts";
 import {
@@ -78,7 +72,6 @@ async function createSet(): Promise<void> {
   const [agent] = agents as [AgentProcess];
   uuids = await waitForDetection(agent, databases);
   await api("/api/v1/zone", { name: "zone" });
-  await untilSupportedLevel(agent);
   await stageSet(agent, databases, uuids, { name: "shop" });
   await api("/api/v1/version");
   set = Object.keys((await agent.get("/api/v1/replicaset")).json?.data as object)[0] ?? "";

@@ -7,12 +7,7 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { ShardingStatus } from "#shared/model/sharding-status.ts";
 import { TarantoolProcess } from "#test/integration/engines/tarantool-fixture.ts";
-import {
-  killProcessesUnder,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { killProcessesUnder, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { exampleApplication, NO_VSHARD, VSHARD } from "#test/support/sharding/vshard.ts";
 
@@ -44,7 +39,6 @@ test.for(["fast", "safe"])(
     skip(VSHARD === null, NO_VSHARD);
     await using fleet = await TestFleet.create();
     const agents = await fleet.startCluster(3);
-    await untilSupportedLevel(...agents);
     const any = () => agents.find(({ running }) => running) as AgentProcess;
     const status = async () =>
       (await any().get("/api/v1/sharding/status")).json.data.sharding as ShardingStatus;

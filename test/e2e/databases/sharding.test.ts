@@ -4,7 +4,6 @@ import {
   killProcessesUnder,
   processesUnder,
   TestFleet,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -22,7 +21,6 @@ test("the manual's sharded cluster loses no write", { timeout: 900_000 }, async 
   skip(VSHARD === null, NO_VSHARD);
   await using fleet = await TestFleet.create();
   const [first, , victim] = (await fleet.startCluster(3)) as [AgentProcess, AgentProcess, AgentProcess];
-  await untilSupportedLevel(...fleet.agents);
   await runShellOn(first, "mkdir client", fleet.root);
   const run = (script: string) => runShellOn(first, script, `${fleet.root}/client`);
 

@@ -5,7 +5,6 @@ import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import {
   killProcessesUnder,
   TestFleet,
-  untilSupportedLevel,
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
@@ -19,7 +18,6 @@ test(
   async () => {
     await using fleet = await TestFleet.create();
     const [first] = (await fleet.startCluster(1)) as [AgentProcess];
-    await untilSupportedLevel(first);
     const cli = new MusterCommand(first);
     const { port, user, password } = await cli.databases("create", "shop", "--durability", "safe");
     await cli.databases("create", "scratch");

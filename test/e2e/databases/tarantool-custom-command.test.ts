@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { CUSTOM_START, TarantoolProcess } from "#test/integration/engines/tarantool-fixture.ts";
-import { formCluster, TestFleet, untilSupportedLevel } from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 
 const LOGIN = { name: "shop", password: "Selling-1" };
@@ -28,7 +28,6 @@ test("a busy primary with a custom command acknowledges no write after its froze
   const [first, second] = [await add(1), await add(2), await add(3)];
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
-  await untilSupportedLevel(...fleet.agents);
   const run = (command: string) => runShellOn(first, command, fleet.root);
   await run("echo shop:Selling-1 >login; echo copier:Copying-1 >repl; muster zones create z");
   for (const n of [1, 2, 3])

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
-import { TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import { EXTRA_REDIS_VERSIONS } from "#test/support/engine-versions.ts";
 
@@ -39,7 +39,6 @@ beforeAll(async () => {
   await install();
   const fleet = stack.use(await TestFleet.create({ env: { PATH: programs } }));
   const agents = await fleet.startCluster(2);
-  await untilSupportedLevel(...agents);
   cli = new MusterCommand(agents[0] as AgentProcess);
 });
 afterAll(() => stack.disposeAsync());

@@ -5,12 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import type { InstanceDetail } from "#shared/contract/workloads.ts";
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn, terminalOn } from "#test/support/host-shell.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
 import { makeOciLayout, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
@@ -57,7 +52,6 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
     [own] = agents as [AgentProcess];
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     await typed(`muster instances create shop1 --image shop --on ${agents[2]?.name}`);
   });
   afterAll(() => stack.disposeAsync());

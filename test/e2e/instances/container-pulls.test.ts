@@ -9,7 +9,6 @@ import {
   formCluster,
   TestFleet,
   untilCertified,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -66,7 +65,6 @@ describe.skipIf(OCI_SKIP_REASON !== null)(OCI_SKIP_REASON ?? "pulled images", ()
     agent = await fleet.add();
     await agent.start();
     await formCluster([agent]);
-    await untilSupportedLevel(agent);
     await expect(typed(`muster images add shop --file ${shop}:1`)).rejects.toThrow(
       /cannot be pulled.*skopeo login/,
     );

@@ -3,12 +3,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn, terminalOn } from "#test/support/host-shell.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
@@ -52,7 +47,6 @@ describe("releases of a group", { timeout: 120_000 }, () => {
     [own] = agents as [AgentProcess];
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     await writeFile(join(root, "app.sh"), PROGRAM);
   });
   afterAll(() => stack.disposeAsync());

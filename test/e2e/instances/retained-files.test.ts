@@ -5,12 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { InstanceSummary, RetainedFileList } from "#shared/contract/workloads.ts";
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { ClusterGuest } from "#test/support/fleet/vm-fixture.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
@@ -80,7 +75,6 @@ beforeAll(async () => {
   [own] = agents as [AgentProcess];
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  await untilSupportedLevel(...agents);
   await new ClusterGuest("", agents).enableDiskTemplates(["diskless", "file", "sharedfile", "drbd"]);
 });
 afterAll(() => stack.disposeAsync());

@@ -9,7 +9,6 @@ import {
   AUTH,
   formCluster,
   TestFleet,
-  untilSupportedLevel,
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
@@ -108,7 +107,6 @@ beforeAll(async () => {
   balancer.env["MUSTER_BALANCER_LISTEN"] = balancer.address;
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  await untilSupportedLevel(...agents);
   cli = new MusterCommand(balancer);
   await succeeds(
     cli.run("scaling-groups", "create", "farm", "--image", "web", "--size", "2", "--memory", "64M", "--heal"),

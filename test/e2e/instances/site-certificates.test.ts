@@ -12,7 +12,6 @@ import {
   killProcessesUnder,
   leaderOf,
   TestFleet,
-  untilSupportedLevel,
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
@@ -55,7 +54,6 @@ describe.runIf(process.getuid?.() === 0 && HAS_PEBBLE)("certificates by ACME", (
     for (let i = 0; i < 3; i += 1) agents.push(await fleet.add({ MUSTER_ACME_CA_FILE: pebble.caFile }));
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     await untilVoters(agents, 3);
   }, 240_000);
   afterAll(async () => {

@@ -15,7 +15,6 @@ import {
   formCluster,
   leaderOf,
   TestFleet,
-  untilSupportedLevel,
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
@@ -108,7 +107,6 @@ describe.runIf(process.getuid?.() === 0)("a stack from one manifest", { timeout:
     agents = [await fleet.add(), await fleet.add(), await fleet.add()];
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     const leader = await leaderOf(agents);
     first = agents.find((one) => one !== leader) as AgentProcess;
     await setSecret("key", "hunter2-hunter2");

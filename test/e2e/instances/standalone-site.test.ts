@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { expect, test } from "vitest";
 
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import { AUTH, formCluster, TestFleet, untilSupportedLevel } from "#test/support/fleet/agent-processes.ts";
+import { AUTH, formCluster, TestFleet } from "#test/support/fleet/agent-processes.ts";
 
 // A standalone program with a site and a command as its health check, behind a real HAProxy. Port 443 needs root.
 
@@ -22,7 +22,6 @@ test.runIf(process.getuid?.() === 0)(
     const agent = await fleet.add();
     await agent.start();
     await formCluster([agent]);
-    await untilSupportedLevel(agent);
     const run = async (line: string): Promise<string> => {
       const { out, err } = await new MusterCommand(agent).run(...line.split(" "));
       return out + err;

@@ -5,12 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import type { TaskView } from "#shared/contract/tasks.ts";
 import type { InstanceSummary } from "#shared/contract/workloads.ts";
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn, terminalOn } from "#test/support/host-shell.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
@@ -37,7 +32,6 @@ describe("tasks", { timeout: 120_000 }, () => {
     [own] = agents as [AgentProcess];
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     const shop = { image: "shop", env: { KEY: { secret: "key" }, MODE: "live" } };
     const manifest = {
       images: { shop: { command: ["sleep", "600"] } },

@@ -12,7 +12,6 @@ import {
   formCluster,
   killProcessesUnder,
   TestFleet,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { ClusterGuest } from "#test/support/fleet/vm-fixture.ts";
@@ -66,7 +65,6 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     [own, other] = agents as [AgentProcess, AgentProcess];
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
-    await untilSupportedLevel(...agents);
     await new ClusterGuest("", agents).enableDiskTemplates(["file", "drbd"]);
   });
   afterAll(() => stack.disposeAsync());

@@ -5,12 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { InstanceBackupList, InstanceDetail } from "#shared/contract/workloads.ts";
-import {
-  formCluster,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import {
   CONTAINER_COMMAND,
@@ -81,7 +76,6 @@ beforeAll(async () => {
   [own] = agents as [AgentProcess];
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  await untilSupportedLevel(...agents);
 });
 afterAll(() => stack.disposeAsync());
 

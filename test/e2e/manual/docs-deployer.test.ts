@@ -7,7 +7,6 @@ import {
   formCluster,
   TestFleet,
   untilCertified,
-  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
@@ -52,7 +51,6 @@ beforeAll(async () => {
   agent = await fleet.add();
   await agent.start();
   await formCluster([agent]);
-  await untilSupportedLevel(agent);
   await untilCertified([agent]);
   await prepare("one");
   await asAdmin(`for name in shop payroll; do echo "key-of-$name" | muster secrets set $name; done

@@ -6,12 +6,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { untilSettled } from "#test/e2e/cluster/cluster-helpers.ts";
-import {
-  leaderOf,
-  TestFleet,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { blocksIn, commandsOf, mentioned, printed, readPage } from "#test/support/manual/doc-commands.ts";
 import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
@@ -42,7 +37,6 @@ const example = (): string =>
 async function startCluster(of: TestFleet): Promise<AgentProcess[]> {
   const started = await of.startCluster(3);
   await untilSettled(started);
-  await untilSupportedLevel(started[0] as AgentProcess);
   return started;
 }
 

@@ -133,7 +133,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
         imageOf("text", { image: join(directory, "text") }),
         imageOf("layers", { image: join(directory, "layers.tar") }),
       ];
-      host = await SingleHostCluster.create({ imageSettings: images, level: 5 });
+      host = await SingleHostCluster.create({ imageSettings: images });
       expect(await create(1)).toMatchObject({ status: "success" });
     });
     afterEach(() => host[Symbol.asyncDispose]());

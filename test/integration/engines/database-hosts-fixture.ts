@@ -20,7 +20,6 @@ import type { EngineStatus } from "#shared/model/engine-status.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import {
   REINITIALIZE_TASK,
@@ -181,7 +180,6 @@ export class TestHosts implements AsyncDisposable {
       await hosts.do({ type: "member.add", member: member(n) });
       await hosts.do({ type: "member.activate", peer: `peer-${n}` });
     }
-    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1) await hosts.do({ type: "level.raise", to });
     await hosts.do({ type: "zone.create", name: "zone" });
     for (let n = 1; n <= size; n += 1) await hosts.#add(engine, n, managed);
     return hosts;

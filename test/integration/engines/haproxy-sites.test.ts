@@ -38,14 +38,11 @@ const FORGED = {
   "x-real-ip": "192.0.2.1",
   forwarded: "for=a",
 };
-const view = clusterWith(
-  {
-    scaling_groups: Object.fromEntries(
-      Object.entries(GROUPS).map(([name, spec]) => [name, { image: "app", ...spec }]),
-    ),
-  },
-  { level: 6 },
-);
+const view = clusterWith({
+  scaling_groups: Object.fromEntries(
+    Object.entries(GROUPS).map(([name, spec]) => [name, { image: "app", ...spec }]),
+  ),
+});
 const checks: IncomingHttpHeaders[] = [];
 /** Each group's instance returns its name and the request's headers. */
 const servers = new Map(

@@ -88,7 +88,7 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
       { name: "hasty+a", definition: own, timeout_ms: 1000 },
       { name: "gone", definition: join(root, "gone") },
     ].map((one) => parseImageSetting(one, 1) as ImageSetting);
-    host = await SingleHostCluster.create({ imageSettings: images, level: 3 });
+    host = await SingleHostCluster.create({ imageSettings: images });
   });
   afterAll(async () => {
     await host[Symbol.asyncDispose]();

@@ -191,7 +191,6 @@ test("a group node receives its profile's parameters, up to the maximum length",
   const properties = { system: "told", params: { short: "a", script: "x".repeat(PROFILE_TEXT_CHARS_MAX) } };
   const spec = { type: "muster.instance", version: "1.0", properties };
   const [own, id] = [{ metadata: {}, by: "a" }, "farm"];
-  await submit({ type: "level.raise", to: 3 });
   await submit({ type: "profile.create", id: "p", name: "p", kind: "muster.instance-1.0", spec, ...own });
   const sizes = { min_size: 0, max_size: -1, desired_capacity: 1, timeout_s: 60 };
   await submit({ type: "elasticcluster.create", id, name: id, profile: "p", config: {}, ...sizes, ...own });
@@ -244,7 +243,6 @@ test("an instance is stopped for export, and the export is imported as a new ins
     { type: "member.update", peer: SELF, software_version: "0.4.0" },
     { by: "test" },
   );
-  for (const to of [3, 4]) await host.registry.submit({ type: "level.raise", to }, { by: "test" });
   // A failed import leaves the instance name available.
   const failing = importInstance(clusterView(), { ...spec, uuid: "i-3" }, { ...from, name: "missing" });
   expect(await order(failing)).toMatchObject({ status: "error" });

@@ -62,8 +62,6 @@ beforeEach(async () => {
   const leaseManager = new LeaseManager({ registry, uptimeMs });
   instances = await InstanceManager.open({ registry, leaseManager, clock, log, transport }, options);
   await submit(makeCluster(makeMember(1, { peer: SELF, software_version: SOFTWARE_VERSION })));
-  await submit({ type: "level.raise", to: 2 });
-  await submit({ type: "level.raise", to: 3 });
   await instances.start();
   const publishReport = (): void => {
     const { report } = makeHostView(instances.reports());

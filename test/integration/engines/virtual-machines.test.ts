@@ -186,7 +186,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         parseImageSetting({ name: "uefi", image: join(directory, "uefi.raw") }, 1) as ImageSetting,
       ];
       await writeFile(join(directory, "uefi.raw"), `${"\0".repeat(512)}EFI PART`.padEnd(4096, "\0"));
-      host = await SingleHostCluster.create({ imageSettings: images, level: 3, jobTimeoutMs: SLOW.timeout });
+      host = await SingleHostCluster.create({ imageSettings: images, jobTimeoutMs: SLOW.timeout });
       const hvparams = { kernel_args: "told=yes" };
       expect(await create(1, { params: PARAMS, hvparams })).toMatchObject({ status: "success" });
     });

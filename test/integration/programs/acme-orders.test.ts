@@ -33,7 +33,7 @@ async function setUp(lifetimeS = 3600) {
   const stack = new AsyncDisposableStack();
   onTestFinished(() => stack.disposeAsync());
   const registry = new LocalRegistry();
-  registry.replace(withHosts(2, { level: 6 }).state);
+  registry.replace(withHosts(2).state);
   const { state } = registry;
   const server = stack.use(
     createServer(({ url = "" }, response) => {
@@ -89,7 +89,7 @@ test.each([false, true])(
   "only a cluster that is no rehearsal prepares an order (rehearsal: %s)",
   async (isRehearsal) => {
     const registry = new LocalRegistry();
-    registry.replace(withHosts(2, { level: 6 }).state);
+    registry.replace(withHosts(2).state);
     const { state } = registry;
     setSites(state, SHOP);
     await registry.submit(setAcme({ accept_terms: "on" }), { by: "admin" });

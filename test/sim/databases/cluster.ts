@@ -1,6 +1,7 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import type { SubmitOptions, Submitted } from "#agent/ports/registry.ts";
-import { applyEntry, type LogEntry } from "#shared/registry/apply-entry.ts";
+import { applyEntry } from "#shared/registry/apply-entry.ts";
+import type { LogEntry } from "#shared/registry/log-entry.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Agent } from "./agent.ts";

@@ -29,7 +29,6 @@ export const POSTGRES_SEEDS_FROM = 2_000_000;
 const MODELS = { redis: REDIS_MODEL, tarantool: TARANTOOL_MODEL, postgres: POSTGRES_MODEL };
 
 interface Options {
-  readonly level?: number;
   /** The number of hosts and replicas. By default, the seed decides. */
   readonly size?: readonly [number, number];
 }
@@ -55,7 +54,7 @@ export class FailoverSimulation implements Disposable {
   #acknowledgedMs = -Infinity;
   #faultsEndMs = 0;
 
-  constructor(seed: number, { level = 6, size }: Options = {}) {
+  constructor(seed: number, { size }: Options = {}) {
     this.#failsControlPlane = seed % POSTGRES_SEEDS_FROM >= CONTROL_PLANE_SEEDS_FROM;
     this.#blocksPorts = seed % 7 === 4;
     const olderEngine = seed % 2 === 0 ? "redis" : "tarantool";
@@ -80,7 +79,7 @@ export class FailoverSimulation implements Disposable {
       size === undefined && replicas > 2 && world.prng.chance(0.15) ? -2 : undefined,
     );
     this.#writeBytes = world.prng.pick([70, 200, 5000]);
-    this.cluster = new Cluster(world, this.#initialRegistry(level));
+    this.cluster = new Cluster(world, this.#initialRegistry());
     this.oracle = new Oracle(this.cluster, this.durability === "safe");
     this.cluster.onCommit = (command, by) => {
       this.oracle.onCommit(command, by);
@@ -176,12 +175,12 @@ export class FailoverSimulation implements Disposable {
     );
   }
 
-  #initialRegistry(level: number): RegistryState {
+  #initialRegistry(): RegistryState {
     return withReplicaSet(
       this.databases.map(({ name }) => name),
       {
         hosts: this.world.machines.length,
-        level,
+
         engine: this.engine,
         nodeOf: (uuid) => ({ uri: `${uuid}:${PORT}`, user: "shop:secret", repl_user: "replicator:secret" }),
         set: {

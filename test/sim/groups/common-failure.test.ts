@@ -17,7 +17,7 @@ const processAt = (world: GroupWorld, at: number) =>
   world.processes.get(world.instances()[at]?.uuid ?? "") ?? expect.unreachable();
 
 async function started(seed: number, more: object = {}, level: 5 | 6 = 6): Promise<GroupWorld> {
-  const world = new GroupWorld(seed, { level });
+  const world = new GroupWorld(seed);
   expect(await world.outcomeOf(world.apply(spec("one", more)))).toBe("success");
   await world.run(100_000);
   return world;
@@ -128,7 +128,6 @@ test.each([
 
 test("a group from 0.5.0 replaces them, whatever else changes, until its spec says `wait`", async () => {
   const world = await started(1, {}, 5);
-  world.log.must({ type: "level.raise", to: 6 });
   expect(world.apply(spec("one"))).toBeNull();
   expect(await world.outcomeOf(world.apply(spec("one", { size: 2 })))).toBe("success");
   const names = namesOf(world);

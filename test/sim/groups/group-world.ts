@@ -59,7 +59,6 @@ interface Process {
 
 interface Options {
   readonly hosts?: number;
-  readonly level?: 4 | 5 | 6;
   /** Each host's memory for instances, in MiB. */
   readonly memory?: number;
   /** The longest request. */
@@ -94,9 +93,9 @@ export class GroupWorld {
   #ids = 0;
 
   constructor(seed: number, options: Options = {}) {
-    this.#options = { hosts: 4, level: 6, memory: 8192, requestMs: 8000, ...options };
+    this.#options = { hosts: 4, memory: 8192, requestMs: 8000, ...options };
     this.prng = new Prng(seed);
-    this.log = withHosts(this.#options.hosts, { level: this.#options.level, software: 6 });
+    this.log = withHosts(this.#options.hosts);
     for (const peer of this.peers) this.#report(peer);
     this.#elect();
   }

@@ -41,11 +41,10 @@ async function applied(world: GroupWorld, web: object): Promise<GroupWorld> {
   return world;
 }
 
-const atLevel4 = (web: object) => applied(new GroupWorld(1, { hosts: 3, level: 4 }), web);
+const atLevel4 = (web: object) => applied(new GroupWorld(1, { hosts: 3 }), web);
 
 async function upgrade(world: GroupWorld): Promise<GroupWorld> {
   for (const to of [5, 6]) {
-    world.log.must({ type: "level.raise", to });
     await world.run(SETTLING_MS);
   }
   return world;
@@ -195,9 +194,7 @@ test("an export spells out the inherited values, and applying it changes nothing
 
 test("a group that 0.5.0 has adopted keeps the defaults", async () => {
   const world = await atLevel4(spec("one"));
-  world.log.must({ type: "level.raise", to: 5 });
   world.log.must({ type: "scalinggroup.adopt", id: world.group().id });
-  world.log.must({ type: "level.raise", to: 6 });
   await world.run(SETTLING_MS);
   expect([behaviorOf(world.group()), adviceOf(world)]).toEqual([DEFAULT_BEHAVIOR, []]);
   expect(world.apply({ web: spec("one") })).toBeNull();

@@ -138,9 +138,8 @@ test("secrets in variables are masked, and a release that needs a deleted secret
 });
 
 test.each([4, 5] as const)("a group from level %i starts its history with what it knows", async (level) => {
-  const world = await released(new GroupWorld(9, { level }), "one", "two", "three");
+  const world = await released(new GroupWorld(9), "one", "two", "three");
   expect(history(world)).toEqual([]);
-  for (let to = level + 1; to <= 6; to += 1) world.log.must({ type: "level.raise", to });
   await world.run(10_000);
   const known = ["1 superseded: ", "2 live: params.release: two -> three"];
   expect([history(world), world.state.releases.size]).toEqual([known, 0]);

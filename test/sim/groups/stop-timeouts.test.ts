@@ -10,7 +10,7 @@ const WEB = { image: "web", size: 2 };
 const draining = (drain_timeout_s: number) => ({ update: { drain_timeout_s } });
 
 async function withGroup(web: object, level: 5 | 6 = 6): Promise<GroupWorld> {
-  const world = new GroupWorld(1, { level });
+  const world = new GroupWorld(1);
   expect(await world.outcomeOf(world.apply({ web: { ...WEB, ...web } }))).toBe("success");
   return world;
 }
@@ -46,7 +46,6 @@ test("the release that sets the time already applies it to the old instances", a
 
 test("an older group keeps its 20 s until its drain timeout changes", async () => {
   const world = await withGroup(draining(60), 5);
-  world.log.must({ type: "level.raise", to: 6 });
   expect(await timesOf(world, { ...draining(60), params: { release: "2" } })).toEqual([20]);
   expect(await timesOf(world, { ...draining(61), params: { release: "3" } })).toEqual([61]);
 });

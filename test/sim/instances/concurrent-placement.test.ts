@@ -32,7 +32,7 @@ test.each(seeds)(
   "places all concurrently requested instances without overcommitting a host (SIM_SEED=%i)",
   (seed) => {
     const prng = new Prng(seed);
-    const log = withHosts(HOSTS, { level: 3 });
+    const log = withHosts(HOSTS);
     const { state } = log;
     const slots = Array.from({ length: HOSTS }, () => 0);
     for (let left = SLOTS; left > 0; left -= 1) {

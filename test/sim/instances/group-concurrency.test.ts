@@ -44,7 +44,7 @@ const ENDED: ReadonlySet<string> = new Set(["success", "error", "canceled"]);
 
 test.each(seeds)("concurrent requests preserve size limits and node ownership (SIM_SEED=%i)", (seed) => {
   const prng = new Prng(seed);
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   const { state } = log;
   const uuid = (): string =>
     "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replaceAll("x", () => prng.below(16).toString(16));

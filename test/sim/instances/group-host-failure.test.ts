@@ -47,8 +47,6 @@ test.each(seeds)(
       await submit({ type: "member.add", member: makeMember(n, SOFTWARE) });
       await submit({ type: "member.activate", peer: `peer-${n}` });
     }
-    await submit({ type: "level.raise", to: 2 });
-    await submit({ type: "level.raise", to: 3 });
     await submit({
       type: "profile.create",
       id: "p",

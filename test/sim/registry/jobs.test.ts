@@ -5,7 +5,6 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import type { JobEnd } from "#shared/registry/records/job.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
@@ -92,7 +91,6 @@ test.each(seeds)("each job ends once and respects locks and dependencies (SIM_SE
   const program = { software_version: SOFTWARE_VERSION };
   log.must(makeCluster(makeMember(1, program)));
   for (const n of [2, 3]) log.must({ type: "member.add", member: makeMember(n, program) });
-  for (let to = 2; to <= SUPPORTED_LEVEL; to += 1) log.must({ type: "level.raise", to });
   let other = decodeState(encodeState(log.state));
 
   const apply = (command: Command): void => {

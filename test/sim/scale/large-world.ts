@@ -77,7 +77,6 @@ export class LargeWorld {
     this.must(makeCluster(memberOf(1)));
     this.#report(peerOf(1), []);
     for (let n = 2; n <= hosts; n += 1) this.addHost(n);
-    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1) this.must({ type: "level.raise", to });
     const submit = async (command: Command) => {
       await new Promise<void>((resolve) => this.#proposals.push(resolve));
       return { result: this.#commit(command), index: this.state.index };

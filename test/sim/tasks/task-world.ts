@@ -35,7 +35,7 @@ interface Process {
 
 export class TaskWorld {
   readonly prng: Prng;
-  readonly log = withHosts(3, { level: 6 });
+  readonly log = withHosts(3);
   readonly starts: Start[] = [];
   /** The latest record of every run, also of those that the registry has evicted. */
   readonly runs = new Map<number, Run>();

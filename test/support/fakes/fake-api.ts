@@ -29,13 +29,6 @@ import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
-declare module "vitest" {
-  interface TaskMeta {
-    /** The rules level of a test that is about an older one. Its file passes `task.meta` to the fixture. */
-    level?: number;
-  }
-}
-
 /** The peer id of the leader in `LocalRegistry`. */
 export const SELF_PEER = "12D3KooWLocal";
 const OTHER_PEER = "12D3KooWOther";
@@ -260,14 +253,11 @@ export class FakeApi implements AsyncDisposable {
   }
 
   /** Makes this agent the first member of a cluster with the administrator `admin` / `secret`. */
-  async createCluster({
-    name = "my.cluster",
-    host = this.agent.name,
-    level = SUPPORTED_LEVEL,
-  } = {}): Promise<void> {
+  async createCluster({ name = "my.cluster", host = this.agent.name } = {}): Promise<void> {
     await this.registry.submit(
       {
         type: "cluster.create",
+        level: SUPPORTED_LEVEL,
         cluster_id: "22222222-2222-4222-8222-222222222222",
         name,
         member: newMember(SELF_PEER, host),
@@ -276,7 +266,6 @@ export class FakeApi implements AsyncDisposable {
       },
       { by: "agent" },
     );
-    await this.registry.raiseLevel(level);
     this.bootstrap.uid = 1;
     this.bootstrap.state = {
       name: "completed",

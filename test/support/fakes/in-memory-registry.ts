@@ -19,7 +19,6 @@ import type { Change, RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 const SELF = "12D3KooWLocal";
 
@@ -69,7 +68,7 @@ export class LocalRegistry implements Registry {
   async submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> {
     options.signal?.throwIfAborted();
     this.#requireQuorum();
-    const early = checkRulesLevel(this.state, command, options.expect, epochMs(this.#at));
+    const early = checkRulesLevel(this.state, command, epochMs(this.#at));
     if (early !== null) throw AppError.of(early);
     this.#seq += 1;
     this.#at += 1;
@@ -126,17 +125,6 @@ export class LocalRegistry implements Registry {
 
   onReset(listener: (index: number) => void): Disposable {
     return this.#listeners.onReset(listener);
-  }
-
-  /** Raises the rules level one step at a time, as the leader does. */
-  async raiseLevel(level = SUPPORTED_LEVEL): Promise<void> {
-    while (this.state.level < level) {
-      const { result } = await this.submit(
-        { type: "level.raise", to: this.state.level + 1 },
-        { by: "agent" },
-      );
-      if (!result.ok) throw AppError.of(result.refusal);
-    }
   }
 
   /** Replaces the state's contents in place, as installing a snapshot does. */

@@ -4,7 +4,6 @@ import { copyFile, mkdir, mkdtemp, readdir, readlink, rm, writeFile } from "node
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { call, type ApiResponse, type CallOptions } from "#test/support/clients/http-client.ts";
@@ -389,14 +388,6 @@ export async function untilCertified(agents: readonly AgentProcess[]): Promise<v
     await agent.until("it has its certificate", async () =>
       agent.output.includes("api certificate replaced"),
     );
-}
-
-/** Waits until the cluster has reached the newest rules level. */
-export async function untilSupportedLevel(...agents: readonly AgentProcess[]): Promise<void> {
-  for (const agent of agents)
-    await agent.until("all rules are known", async () => {
-      return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-    });
 }
 
 /** Waits until every agent sees a leader and the given number of voters. */

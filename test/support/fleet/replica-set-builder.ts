@@ -1,16 +1,14 @@
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
-import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
-import { databaseToChange } from "#shared/databases/plans/legacy/staged-changes.ts";
-import type { Database } from "#shared/registry/queries/databases.ts";
+import { databaseOf, type Database } from "#shared/registry/queries/databases.ts";
 
 /** The uuid of the test replica set. */
 export const SET = "1d1bc8a5-0c55-4f0e-9a4c-3f5a2c6e7b01";
 
 /** Returns the test replica set as a change starts from it. */
 export function databaseIn({ state }: RegistryLog): Database {
-  const database = databaseToChange(state, SET);
+  const database = databaseOf(state, SET);
   if (database === undefined) throw new Error("there is no set");
   return database;
 }
@@ -24,27 +22,23 @@ export function withReplicaSet(
   {
     hosts = 3,
     zoneOf = () => 1,
-    level = 2,
     engine = "tarantool",
     nodeOf = () => ({}),
     set: setFields = {},
   }: {
     readonly hosts?: number;
     readonly zoneOf?: (n: number) => number;
-    readonly level?: number;
     readonly engine?: EngineKind;
     readonly nodeOf?: (uuid: string) => Partial<CommandOf<"node.register">>;
     readonly set?: Partial<CommandOf<"replicaset.create">>;
   } = {},
 ): RegistryLog {
   const log = new RegistryLog();
-  const member = (n: number) => makeMember(n, { software_version: versionOfLevel(level) });
-  log.must(makeCluster(member(1)));
+  log.must(makeCluster());
   for (let n = 2; n <= hosts; n += 1) {
-    log.must({ type: "member.add", member: member(n) });
+    log.must({ type: "member.add", member: makeMember(n) });
     log.must({ type: "member.activate", peer: `peer-${n}` });
   }
-  for (let to = 2; to <= level; to += 1) log.must({ type: "level.raise", to });
   for (const n of [1, 2, 3]) log.must({ type: "zone.create", name: `zone ${n}` });
   for (const [i, uuid] of nodes.entries()) {
     const engines = [{ uuid, name: `db-${uuid}`, engine }];

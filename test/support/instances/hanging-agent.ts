@@ -15,8 +15,7 @@ const [, , root = ""] = process.argv;
 
 const registry = new LocalRegistry();
 const by = { by: "agent" };
-await registry.submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.2.0" })), by);
-await registry.submit({ type: "level.raise", to: 2 }, by);
+await registry.submit(makeCluster(makeMember(1, { peer: SELF })), by);
 const transport = {
   self: SELF,
   request: () => Promise.reject(new Error("alone")),

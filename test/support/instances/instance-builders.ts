@@ -2,7 +2,6 @@ import type { Driver, Drivers } from "#agent/instances/drivers/driver-interface.
 import type { NewInstance } from "#shared/instances/operation-plans.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { InstanceKind, type HostInstances } from "#shared/model/instance-reports.ts";
-import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { makeFacts } from "#test/support/host-facts-builder.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
@@ -36,20 +35,12 @@ export function forAllKinds(driver: Driver): Drivers {
   return Object.fromEntries(InstanceKind.enum.map((kind) => [kind, driver])) as Drivers;
 }
 
-/** Builds a registry with `count` members, at a rules level that supports instances. */
-export function withHosts(
-  count: number,
-  {
-    level = 2,
-    software: supported = level,
-  }: { readonly level?: 2 | 3 | 4 | 5 | 6; readonly software?: number } = {},
-): RegistryLog {
+/** Builds a registry with `count` members. */
+export function withHosts(count: number): RegistryLog {
   const log = new RegistryLog();
-  const software = { software_version: versionOfLevel(supported) };
-  log.must(makeCluster(makeMember(1, software)));
-  for (let n = 2; n <= count; n += 1) log.must({ type: "member.add", member: makeMember(n, software) });
+  log.must(makeCluster());
+  for (let n = 2; n <= count; n += 1) log.must({ type: "member.add", member: makeMember(n) });
   for (let n = 2; n <= count; n += 1) log.must({ type: "member.activate", peer: `peer-${n}` });
-  for (let to = 2; to <= level; to += 1) log.must({ type: "level.raise", to });
   return log;
 }
 

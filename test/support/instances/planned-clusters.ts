@@ -41,9 +41,9 @@ export function plan(clusterView: ClusterView, document: unknown, prunes = false
 
 export function clusterWith(
   manifest: object = {},
-  { host = HOST, level = 5 }: { readonly host?: Partial<HostInstances>; readonly level?: 4 | 5 | 6 } = {},
+  { host = HOST }: { readonly host?: Partial<HostInstances> } = {},
 ) {
-  const log = withHosts(2, { level, software: 6 });
+  const log = withHosts(2);
   log.must({ type: "secret.set", name: "cert", ciphertext: "x" });
   const { view } = plan(clusterViewOf(log, [makeHostView(host), makeHostView(host)]), { images: IMAGES });
   return plan(view, manifest).view;

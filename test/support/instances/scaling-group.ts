@@ -4,7 +4,7 @@ import { withHosts } from "./instance-builders.ts";
 
 /** Builds a registry of two hosts with the scaling group `farm`, whose two instances are active on host 2. */
 export function withScalingGroup(policyKind: string, properties: object = {}): RegistryLog {
-  const log = withHosts(2, { level: 4 });
+  const log = withHosts(2);
   const own = { metadata: {}, by: "a" };
   const sizes = { min_size: 0, max_size: -1, desired_capacity: 2, timeout_s: 60 };
   const template = { kind: "fake", system: "none", memory: { min: 0, max: 0 }, vcpus: 1 } as const;

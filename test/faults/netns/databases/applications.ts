@@ -5,11 +5,7 @@ import { createInterface } from "node:readline";
 
 import { policiesWith } from "#shared/contract/scaling-group-policies.ts";
 import type { Network } from "#test/faults/netns/network.ts";
-import {
-  untilJobSucceeds,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { untilJobSucceeds, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 /**
  * `site` is a scaling group with a load balancer's health check, `worker` is a plain instance, and `pool` is
@@ -45,7 +41,6 @@ export class Applications {
   }
 
   async create(agent: AgentProcess): Promise<void> {
-    await untilSupportedLevel(agent);
     const policies = policiesWith({}, { port: 8080, healthPath: "/" });
     const manifest = {
       scaling_groups: {

@@ -4,12 +4,7 @@ import { join } from "node:path";
 import { Client, DatabaseError } from "pg";
 
 import type { DatabaseAccess, DatabaseList } from "#shared/contract/databases.ts";
-import {
-  AUTH,
-  untilJobSucceeds,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { AUTH, untilJobSucceeds, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 
 import {
@@ -32,7 +27,6 @@ export async function createPostgres(
   durability: DurabilityMode,
 ): Promise<readonly (TrialDatabase & { readonly uuid: string })[]> {
   const [first] = agents as [AgentProcess];
-  await untilSupportedLevel(first);
   const body = {
     name: NAME,
     engine: "postgres",

@@ -32,7 +32,6 @@ beforeEach(async () => {
   });
   jobs.start();
   await registry.submit(makeCluster(makeMember(1, { software_version: "0.2.0" })), { by: "agent" });
-  await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
 });
 afterEach(() => jobs[Symbol.dispose]());
 

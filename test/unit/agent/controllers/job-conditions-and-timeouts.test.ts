@@ -13,7 +13,7 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 async function statusAfter(work: string, aliveBySecond: readonly boolean[]): Promise<string | undefined> {
   const clock = new FakeClock();
   const registry = new LocalRegistry({ clock });
-  registry.replace(withHosts(2, { level: 3 }).state);
+  registry.replace(withHosts(2).state);
   const step = {
     do: "hosts" as const,
     work,

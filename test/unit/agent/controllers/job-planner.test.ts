@@ -14,7 +14,7 @@ test.each([2, 3] as const)(
   async (level) => {
     const clock = new FakeClock();
     const registry = new LocalRegistry({ clock });
-    registry.replace(withHosts(1, { level }).state);
+    registry.replace(withHosts(1).state);
     registry.applyAsSnapshot(...CREATE_CLUSTERS, jobCommand(renameJob("a"), { name: "admin" }));
     const planner = new Planner({
       registry,

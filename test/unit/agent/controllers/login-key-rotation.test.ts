@@ -109,7 +109,7 @@ test("encrypts all plaintext logins, including stored versions, and then stays i
 });
 
 test("moves a database's extra logins to a new key, and reveals none of their text", async () => {
-  registry.replace(withReplicaSet(["a", "b", "c"], { level: 4 }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"]).state);
   await runUntilStable();
   const former = LoginKey.generate();
   keys.set(former.id, former);

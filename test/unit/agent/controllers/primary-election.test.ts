@@ -446,7 +446,7 @@ test("elects primaries for 180 sets within seconds, batching queries per host", 
 });
 
 test("after a restore, never promotes a node with older data, even on request", async () => {
-  log = withReplicaSet(["a", "b", "c"], { level: 3 });
+  log = withReplicaSet(["a", "b", "c"]);
   controller = makeController();
   await electFirstPrimary();
   log.must({ type: "master.restore", replicaset: SET, node: "b", job: 1 });

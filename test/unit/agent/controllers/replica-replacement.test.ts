@@ -7,7 +7,7 @@ import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts"
 import { makeHostView } from "#test/support/instances/instance-builders.ts";
 
 test("submits a job within seconds of a host becoming available, then at most once a minute", () => {
-  const registry = withReplicaSet(["a", "b", "c"], { hosts: 4, level: 3, engine: "redis" });
+  const registry = withReplicaSet(["a", "b", "c"], { hosts: 4, engine: "redis" });
   const nodes = ["a", "b", "c"].map((uuid, i) => ({ uuid, master: i === 0 }));
   registry.must({ type: "replicaset.update", uuid: SET, nodes, copies: 3 });
   registry.must({ type: "config.apply" });
@@ -42,7 +42,7 @@ test.each([
     [1, 1, 2],
   ],
 ])("with the hosts %o of seven lost, two databases get %o jobs over time", (lost, expected) => {
-  const registry = withReplicaSet(["a", "b", "c", "d"], { hosts: 7, level: 3, engine: "redis" });
+  const registry = withReplicaSet(["a", "b", "c", "d"], { hosts: 7, engine: "redis" });
   const nodesOf = (...uuids: string[]) => uuids.map((uuid, i) => ({ uuid, master: i === 0 }));
   const other = SET.replace(/1$/, "2");
   registry.must({ type: "replicaset.update", uuid: SET, nodes: nodesOf("a", "b"), copies: 2 });

@@ -27,7 +27,6 @@ async function setUpCluster() {
   const member = (n: number) => makeMember(n, { software_version: "0.2.0" });
   await submit(makeCluster(member(1)));
   for (let n = 2; n <= HOSTS; n += 1) await submit({ type: "member.add", member: member(n) });
-  await submit({ type: "level.raise", to: 2 });
   const reportServices = (n: number, services: readonly ServiceReport[]): void =>
     membership.receive({
       peer: `peer-${n}`,

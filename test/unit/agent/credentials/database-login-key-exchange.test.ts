@@ -42,7 +42,6 @@ beforeEach(async () => {
     await registry.submit({ type: "member.add", member }, BY);
     await registry.submit({ type: "member.activate", peer: `peer-${n}` }, BY);
   }
-  await registry.submit({ type: "level.raise", to: 2 }, BY);
 });
 afterEach(() => stack.disposeAsync());
 

@@ -80,10 +80,6 @@ describe("a command with logins", () => {
   test("proceeds when the key is activated by a snapshot", async () => {
     const submitted = logins.submit(REGISTER, BY);
     await clock.advance(1000);
-    registry.applyAsSnapshot(
-      { type: "level.raise", to: 2 },
-      { type: "login_key.use", id: key.id, instead_of: null, as_of: 0 },
-    );
     await submitted;
     expect(node().user).toHaveProperty("sealed");
   });

@@ -54,7 +54,6 @@ async function startReconciler({
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
   };
   await submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.3.0" })));
-  await submit({ type: "level.raise", to: 2 });
   const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake", ...fields });
   await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
   const driver = new FakeDriver(runs);

@@ -21,7 +21,7 @@ const MACHINE = {
 
 /** The host `self` during the second attempt to migrate from peer-1 to peer-2. */
 function setUp(self = "peer-2") {
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   log.must({ type: "instance.create", ...makeInstanceSpec(1, { kind: "vm" }), nics: [], host: "peer-1" });
   log.must({ type: "instance.migrate", uuid, to: "peer-2" });
   const old = log.state.index;

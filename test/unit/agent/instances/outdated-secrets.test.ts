@@ -41,7 +41,7 @@ function setPassword(password: string): void {
 }
 
 beforeEach(() => {
-  [log, runs, hasKey] = [withHosts(1, { level: 4 }), new Map(), true];
+  [log, runs, hasKey] = [withHosts(1), new Map(), true];
   readBarrier.mockImplementation(async () => log.state.index);
   log.must({ type: "member.update", peer: self, engines: [{ uuid: "n", name: "shop", engine: "redis" }] });
   for (const name of ["key", "other"]) setSecret(name, "first");

@@ -18,7 +18,6 @@ beforeEach(async () => {
   work = new FakeWork();
   const cluster = makeCluster(makeMember(1, { peer: SELF, software_version: "0.2.0" }));
   await registry.submit(cluster, { by: "agent" });
-  await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   const deps = { registry, clock: new SystemClock(), log: new RecordingLog() };
   tasks = new HostTasks(deps, { self: SELF, handlers: [work] });
   tasks.start();

@@ -25,7 +25,6 @@ async function run(work: string, error: AppError, failures: number, cancelsAt = 
   await registry.submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.2.0" })), {
     by: "agent",
   });
-  await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   let runs = 0;
   const execute = async (): Promise<null> => {
     runs += 1;

@@ -52,7 +52,6 @@ async function createCluster() {
   const [first, ...others] = members as [(typeof members)[0]];
   await submit(makeCluster(first));
   for (const member of others) await submit({ type: "member.add", member });
-  await submit({ type: "level.raise", to: 2 });
 
   const hosts = await Promise.all(
     members.map(async ({ peer, name }) => {

@@ -248,7 +248,6 @@ test("runs disable and enable hooks once per change, also across restarts", asyn
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
     registry.submit(command, { by: "agent" });
   await submit(makeCluster(makeMember(1, { software_version: "0.2.0" })));
-  await submit({ type: "level.raise", to: 2 });
   await submit({ type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] });
   const first = await start(new SystemClock(), [web]);
   await submit({ type: "servicecluster.disable", id: 1, reason: "repair; echo" });
@@ -276,7 +275,6 @@ test("runs the hook for the current state after a crash during a hook", async ()
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
     registry.submit(command, { by: "agent" });
   await submit(makeCluster(makeMember(1, { software_version: "0.2.0" })));
-  await submit({ type: "level.raise", to: 2 });
   await submit({ type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] });
   const first = await start(new SystemClock(), [web]);
   await submit({ type: "servicecluster.disable", id: 1, reason: null });

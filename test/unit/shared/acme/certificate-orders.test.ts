@@ -58,7 +58,7 @@ function failUntil(end: number, between = () => undefined as unknown): number[] 
 }
 
 beforeEach(() => {
-  [log, now] = [withHosts(2, { level: 6 }), START];
+  [log, now] = [withHosts(2), START];
   setSites(log.state, SHOP);
   track();
   log.must(setAcme({ accept_terms: "on" }));

@@ -19,7 +19,7 @@ function startCreateJob({
   level = 4,
   fromBackup = false,
 }: { readonly level?: 3 | 4 | 6; readonly fromBackup?: boolean } = {}) {
-  const log = withHosts(1, { level });
+  const log = withHosts(1);
   const { state } = log;
   const { liveness, report } = makeHostView();
   const clusterView = clusterViewOf(log, [{ liveness, report: report && { ...report, engines: ["redis"] } }]);
@@ -58,7 +58,7 @@ function startCreateJob({
     copies: 1,
     nodes: [{ uuid: "a", master: true }],
   });
-  log.must({ type: "config.apply_set", uuid: "s" });
+  log.must({ type: "config.apply" });
   grant();
   return {
     log,

@@ -9,7 +9,7 @@ import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 const MIB = 2 ** 20;
 const options = { appendonly: "no", hz: 20, "min-replicas-to-write": 1 };
-const log = withReplicaSet(["a", "b"], { level: 4, engine: "redis" });
+const log = withReplicaSet(["a", "b"], { engine: "redis" });
 for (const [n, uuid] of ["a", "b"].entries()) {
   const cfg = {
     ...options,

@@ -25,11 +25,7 @@ const EMULATING = makeHostView({
 });
 const [ICE_LAKE, HASWELL] = ["Icelake-Server-noTSX", "Haswell-noTSX-IBRS"];
 
-function create(
-  hosts: Hosts,
-  log = withHosts(hosts.length, { level: 4 }),
-  more: Partial<NewInstance> = {},
-): Instance {
+function create(hosts: Hosts, log = withHosts(hosts.length), more: Partial<NewInstance> = {}): Instance {
   const spec = makeInstanceSpec(1, { kind: "vm", ...more });
   const [found] = placeNewInstances(clusterViewOf(log, hosts), [spec], { among: new Set(["peer-1"]) });
   if (found === undefined || found.host === null) throw new Error(found?.reasons.join());
@@ -54,11 +50,11 @@ test("the owner's choice wins, and nothing is chosen while a host runs an older 
   const hosts = [like(ICE_LAKE)];
   expect(modelOf(create(hosts, undefined, { hvparams: { cpu_type: "host" } }))).toBe("host");
   expect(modelOf(create(hosts, undefined, { hvparams: { kvm_flag: "disabled" } }))).toBe("Nehalem");
-  expect(modelOf(create(hosts, withHosts(1, { level: 3 })))).toBe("Nehalem");
+  expect(modelOf(create(hosts, withHosts(1)))).toBe("Nehalem");
 });
 
 test("a VM does not move to a host that joined later without its CPU model, unless its owner sets one", () => {
-  const log = withHosts(2, { level: 4 });
+  const log = withHosts(2);
   const vm = create([like(ICE_LAKE)], log);
   const view = clusterViewOf(log, [like(ICE_LAKE), like(HASWELL)]);
   expect(JSON.stringify(moveInstance(view, vm).steps)).toContain(`does not have the CPU model ${ICE_LAKE}`);

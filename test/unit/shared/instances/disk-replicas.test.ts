@@ -37,7 +37,7 @@ const vmHost = (room = 100_000) => makeHostView({ systems: [{ name: "web", kind:
 
 /** Creates a VM on the first host with an up-to-date disk replica on the second. */
 function createMirroredVm() {
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   const now = () => log.state.instances.get(uuid) as Instance;
   const epoch = () => now().replica?.epoch ?? 0;
   log.must({ ...CREATE, nics: [] });
@@ -93,7 +93,7 @@ test("a VM never moves to a host that lacks an acknowledged write (seeds 1 to 50
 
 test("a disk replica requires two hosts, a drbd VM and rules level 3", () => {
   const refusal = (more: object, level: 2 | 3 = 3) =>
-    withHosts(3, { level }).apply({ ...CREATE, nics: [], ...more }).result;
+    withHosts(3).apply({ ...CREATE, nics: [], ...more }).result;
   expect(refusal({})).toMatchObject({ ok: true });
   for (const wrong of [
     { secondary: A },

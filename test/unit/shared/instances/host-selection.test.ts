@@ -22,7 +22,7 @@ test("instances that are placed together get the hosts and reasons that they wou
   });
   fc.assert(
     fc.property(fc.array(host, { minLength: 2 }), fc.array(shape), (hosts, shapes) => {
-      const log = withHosts(hosts.length, { level: 5 });
+      const log = withHosts(hosts.length);
       for (const [i, { rack_id }] of hosts.entries())
         log.must({ type: "member.configure", peer: `peer-${i + 1}`, rack_id });
       const view = clusterViewOf(
@@ -50,7 +50,7 @@ test("instances that are placed together get the hosts and reasons that they wou
 });
 
 test("unrelated instances that reserve no CPU spread over hosts whose scarcest resource is the CPU", () => {
-  const log = withHosts(3, { level: 5 });
+  const log = withHosts(3);
   const view = clusterViewOf(
     log,
     [1, 2, 3].map(() => makeHostView({}, { memory: 65_536 })),

@@ -22,7 +22,7 @@ test.each<[string, ImageDefinition, object | undefined]>([
   ["nothing for a VM that boots from its disk", { kind: "vm", file }, undefined],
 ])("before a move stops an instance, its target prepares %s", (_what, definition, params) => {
   const { kind } = definition;
-  const log = withHosts(2, { level: 6 });
+  const log = withHosts(2);
   log.must({ type: "image.add", name: "app", version: 1, definition });
   const spec = makeInstanceSpec(1, { kind, system: image });
   log.must({ type: "instance.create", ...spec, nics: [], host: "peer-1" });

@@ -19,7 +19,7 @@ test.each([
   ["amd64", { host: { peer: "peer-1" } }],
   ["arm64", { reasons: [expect.stringContaining("is amd64, but the image is built for arm64")] }],
 ])("an image for %s is placed by its architecture", (architecture, result) => {
-  const log = withHosts(1, { level: 5 });
+  const log = withHosts(1);
   log.must(addition(architecture));
   const view = clusterViewOf(log, [makeHostView({ registryImages: [{ kind: "container" }] })]);
   const spec = makeInstanceSpec(1, { kind: "container", system: "shop+1" });
@@ -29,7 +29,7 @@ test.each([
 });
 
 test("an image is not stored as layers while a host may run 0.4", () => {
-  expect(() => withHosts(1, { level: 4 }).must(addition("amd64"))).toThrow("stored as layers");
+  expect(() => withHosts(1).must(addition("amd64"))).toThrow("stored as layers");
 });
 
 test.each([

@@ -26,7 +26,7 @@ const host = (volumes?: number) =>
   });
 
 test("volumes round up to whole extents and count against the volume group, not the filesystem", () => {
-  const log = withHosts(2, { level: 3 });
+  const log = withHosts(2);
   log.must({ type: "instance.create", ...spec(1, 57), host: "peer-2" });
   const known = log.state.instances.get("i-1") as Instance;
   expect(known.disks).toMatchObject([{ size: 60 }]);
@@ -45,7 +45,7 @@ test.each<[2 | 3, Partial<NewInstance>, string]>([
   [3, { kind: "process", disk_template: "file", disk_format: "qcow2" }, "qcow2 is for virtual machines"],
   [2, { kind: "process" }, "level"],
 ])("at level %d the registry refuses %j", (level, more, why) => {
-  const { result } = withHosts(1, { level }).apply({
+  const { result } = withHosts(1).apply({
     type: "instance.create",
     ...spec(1, 4, more),
     host: "peer-1",

@@ -18,7 +18,7 @@ const [FROM, TO] = ["peer-1", "peer-2"];
 
 /** Creates a VM and starts its live migration. */
 function startMigration() {
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   log.must({ type: "instance.create", ...makeInstanceSpec(1, { kind: "vm" }), nics: [], host: FROM });
   log.must({ type: "instance.migrate", uuid, to: TO });
   const now = () => log.state.instances.get(uuid);

@@ -21,7 +21,7 @@ function plan(
   only?: string,
   kind: "container" | "vm" = "container",
 ) {
-  const log = withHosts(1, { level: 6 });
+  const log = withHosts(1);
   const spec = makeInstanceSpec(1, { kind: "container", disks: DISKS, disk_template: "file" });
   log.must({ type: "instance.create", ...spec, nics: [], host: "peer-1" });
   const files = {

@@ -9,7 +9,7 @@ const uuid = "i-1";
 
 let log: RegistryLog;
 beforeEach(() => {
-  log = withHosts(3, { level: 3 });
+  log = withHosts(3);
   const spec = makeInstanceSpec(1, {
     kind: "vm",
     disk_template: "file",

@@ -12,7 +12,7 @@ import { readPage } from "#test/support/manual/doc-commands.ts";
 const DAY_MS = 86_400_000;
 
 function tokenIssuesOn(day: number, ...tokens: readonly (readonly [note: string, days: number])[]) {
-  const log = withReplicaSet(["a"], { level: 6 });
+  const log = withReplicaSet(["a"]);
   const [owner] = [...log.state.users.values()] as [User];
   const fields = { keys: { stored_key: "", server_key: "" }, user: owner.name, login: loginOf(owner) };
   for (const [i, [note, days]] of tokens.entries())
@@ -40,7 +40,7 @@ test("only a later token with the same note ends a token's warning", () => {
 });
 
 test("the CA warns early enough for an overlap, and the remedy follows the renewal's steps", () => {
-  const log = withReplicaSet(["a"], { level: 6 });
+  const log = withReplicaSet(["a"]);
   log.must({ type: "authority.set", certificate: "old", key: "k" });
   const validityOf = () => ({ notBefore: 0, notAfter: 1000 * DAY_MS });
   const on = (day: number) =>

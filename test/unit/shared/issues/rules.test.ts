@@ -21,7 +21,6 @@ let issues: IssueList;
 beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster({ host: "a" });
-  for (const to of [2, 3]) await submit({ type: "level.raise", to });
   await api.addMember(B, "b");
   for (const peer of [A, B]) reportFrom(peer, {});
   const { registry, membership, clock } = api;

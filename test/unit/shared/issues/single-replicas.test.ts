@@ -11,7 +11,7 @@ import { makeMember } from "#test/support/registry-log.ts";
 /** Creates a database with one replica on a cluster of `hosts`, which then grows to `grownTo`. */
 function fixture({ hosts = 1, grownTo = 3, level = 6, isManaged = true, engines = ["redis"] } = {}) {
   const set = { name: "shop", ...(isManaged && { copies: 1 }) };
-  const log = withReplicaSet(["a"], { hosts, level, engine: "redis", set });
+  const log = withReplicaSet(["a"], { hosts, engine: "redis", set });
   const grant = { replicaset: SET, term: 0, node: "a", position: null, version: 1, reason: "new" };
   log.must({ type: "master.grant", ...grant });
   for (let n = hosts + 1; n <= grownTo; n += 1) {

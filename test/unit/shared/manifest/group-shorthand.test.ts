@@ -16,7 +16,7 @@ function defined(
   spec: ScalingGroupSpec,
   { level = 5, software = 6, before = null, reconciles = level >= 5 }: Options = {},
 ) {
-  const view = clusterViewOf(withHosts(1, { level, software }), [makeHostView()]);
+  const view = clusterViewOf(withHosts(1), [makeHostView()]);
   return defineScalingGroup(view, ["web"], { image: "web", ...spec }, { before, reconciles });
 }
 

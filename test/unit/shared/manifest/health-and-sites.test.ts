@@ -36,8 +36,7 @@ const web = (fields: object) => ({ scaling_groups: { web: { image: "app", ...fie
 const shopOf = ({ registry }: ClusterView) => instanceNamed(registry, "shop") ?? expect.unreachable();
 const groupOf = ({ registry }: ClusterView) =>
   [...registry.scalingGroups.values()][0] ?? expect.unreachable();
-const exported = (view: ClusterView) =>
-  exportManifest(view, { showsSecrets: false, openLogins, namesOrigin: true }).manifest;
+const exported = (view: ClusterView) => exportManifest(view, { showsSecrets: false, openLogins }).manifest;
 const SITE = { https: "shop.example.com" };
 
 describe("a standalone instance's https", () => {

@@ -115,7 +115,7 @@ function plan(clusterView: ClusterView, document: unknown, prunes = false): Draf
 
 /** Builds a cluster with the images `app` and `os` in its registry, and `web` in its hosts' settings. */
 function clusterWith(manifest: object = {}, level: 4 | 5 | 6 = 6): ClusterView {
-  const empty = clusterViewOf(withHosts(2, { level }), [makeHostView(HOST), makeHostView(HOST)]);
+  const empty = clusterViewOf(withHosts(2), [makeHostView(HOST), makeHostView(HOST)]);
   return plan(empty, { ...BASE, ...manifest }).view;
 }
 
@@ -262,9 +262,7 @@ describe("a random spec survives", () => {
   test("a manifest's export and apply, masked on the same cluster and whole on another", () =>
     forRandomInstances(specs, (view, original) => {
       const exported = (showsSecrets: boolean) =>
-        throughJson(
-          exportManifest(view, { showsSecrets, openLogins, namesOrigin: true }).manifest,
-        ) as Manifest;
+        throughJson(exportManifest(view, { showsSecrets, openLogins }).manifest) as Manifest;
       expect(JSON.stringify(exported(false))).not.toContain(SECRET);
       expect(plan(view, exported(false)).changes).toEqual([]);
       const other = clusterWith({ instances: exported(true).instances });
@@ -452,7 +450,7 @@ describe.each(["instances", "scaling_groups"])("a container's field in %s", (sec
       container_port: 80,
     };
     const { view, changes } = plan(clusterWith(), { [section]: { one } });
-    const { manifest } = exportManifest(view, { showsSecrets: false, openLogins, namesOrigin: false });
+    const { manifest } = exportManifest(view, { showsSecrets: false, openLogins });
     const profiles = [...view.registry.profiles.values()].map(({ spec }) => maskedProfileSpec(spec));
     expect(JSON.stringify([changes, manifest, profiles])).not.toContain(SECRET);
     expect(plan(view, throughJson(manifest)).changes).toEqual([]);

@@ -9,7 +9,7 @@ import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/
 test("a manifest's plan repeats the warnings of its job, and no other line of the log", () => {
   const { liveness, report } = makeHostView({}, { memory: 1600 });
   const host = { liveness, report: report && { ...report, engines: ["redis"] } };
-  const clusterView = clusterViewOf(withHosts(1, { level: 5 }), [host]);
+  const clusterView = clusterViewOf(withHosts(1), [host]);
   const { notes } = runToCompletion(
     planManifest(
       { clusterView, at: 0 as EpochMs, random: new Prng(0) },

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { clusterWith, plan } from "#test/support/instances/planned-clusters.ts";
 
 const planChange = (section: string, before: object, after: object) =>
-  plan(clusterWith({ [section]: { web: before } }, { level: 6 }), { [section]: { web: after } });
+  plan(clusterWith({ [section]: { web: before } }), { [section]: { web: after } });
 const BOX = { image: "box", memory: "256M" };
 
 test.each([

@@ -29,7 +29,7 @@ function plan(clusterView: ClusterView, manifest: Manifest) {
 }
 
 function clusterWith(manifest: Manifest, level: 5 | 6 = 6): ClusterView {
-  return plan(clusterViewOf(withHosts(1, { level }), [makeHostView()]), manifest).view;
+  return plan(clusterViewOf(withHosts(1), [makeHostView()]), manifest).view;
 }
 
 const instanceOf = ({ registry }: ClusterView, name: string) =>

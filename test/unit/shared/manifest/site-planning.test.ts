@@ -14,7 +14,7 @@ const OWN = { host: "shop.test", certificate };
 const shop = (https: unknown, others = {}) => ({
   scaling_groups: { shop: { image: "app", https }, ...others },
 });
-const atLevel = (level: 5 | 6, manifest: object) => clusterWith(manifest, { level });
+const atLevel = (level: 5 | 6, manifest: object) => clusterWith(manifest);
 
 function frontendsOf(view: ClusterView): readonly string[] {
   const { frontends } = planHaproxy(view, {

@@ -49,7 +49,7 @@ const STACK = {
 
 test("an export of a stack changes nothing", () => {
   const view = clusterWith(STACK);
-  const { manifest } = exportManifest(view, { showsSecrets: false, namesOrigin: true, openLogins });
+  const { manifest } = exportManifest(view, { showsSecrets: false, openLogins });
   expect(manifest["scaling_groups"]).toMatchObject({
     ...STACK.scaling_groups,
     proxy: {
@@ -68,7 +68,7 @@ test.each([
   [{ scaling_groups: { app: migrating(APP) } }, "before_release"],
   [{ scaling_groups: { app: secured("a.test") } }, "https"],
 ])("%j needs rules level 5", (manifest, needs) => {
-  expect(() => clusterWith(manifest, { level: 4 })).toThrow(
+  expect(() => clusterWith(manifest)).toThrow(
     expect.objectContaining({ kind: "upgrade_required", message: expect.stringContaining(needs) }),
   );
 });
@@ -187,7 +187,7 @@ describe("a name in uses", () => {
   const BOX = { image: "box" };
   const naming = (...uses: string[]) => ({ ...BOX, uses });
   const cluster = (manifest: object = {}, host: Partial<HostInstances> = HOST) =>
-    clusterWith(manifest, { level: 6, host });
+    clusterWith(manifest, { host });
   const SITE = {
     scaling_groups: { web: naming("db") },
     instances: { db: { ...BOX, container_port: [3306, 33_060] } },
@@ -197,7 +197,7 @@ describe("a name in uses", () => {
     expect(stagesOf(cluster(), SITE)).toEqual(["create db", "wait for db", "create web", "wait for web"]);
     const view = cluster(SITE);
     expect([...view.registry.addresses.keys()]).toEqual(["db"]);
-    const { manifest } = exportManifest(view, { showsSecrets: false, namesOrigin: true, openLogins });
+    const { manifest } = exportManifest(view, { showsSecrets: false, openLogins });
     expect(manifest).toMatchObject(SITE);
     expect(plan(view, manifest, true).stages).toEqual([]);
     expect(() => plan(view, { instances: {} }, true)).toThrow("cannot delete db: its address is used by web");
@@ -262,17 +262,14 @@ describe("the port that muster chooses", () => {
     );
 
   test("is at the cluster address, and a fixed one is published", () => {
-    const view = clusterWith(
-      {
-        instances: {
-          a: BOX,
-          b: APP,
-          vm: { image: "os", disks: ["1G"] },
-          fixed: { ...BOX, params: { port: "8080" } },
-        },
+    const view = clusterWith({
+      instances: {
+        a: BOX,
+        b: APP,
+        vm: { image: "os", disks: ["1G"] },
+        fixed: { ...BOX, params: { port: "8080" } },
       },
-      { level: 6 },
-    );
+    });
     expect(addressesIn(view)).toEqual({ a: "private", b: "private", vm: "private", fixed: "0.0.0.0" });
   });
 
@@ -364,11 +361,11 @@ describe("https", () => {
     [{ a: { ...APP, port: 80 }, b: { ...APP, https: "b.test" } }, "that is the port of scaling group a"],
     [{ a: { ...APP, port: 80, https: "a.test" } }, "that is the port of scaling group a"],
   ])("without a certificate cannot share port 80 in %j", (groups, message) => {
-    expect(() => clusterWith({ scaling_groups: groups }, { level: 6 })).toThrow(message);
+    expect(() => clusterWith({ scaling_groups: groups })).toThrow(message);
   });
 
   test("may replace a group's port 80, and the plan says how to get the certificate", () => {
-    const view = clusterWith({ scaling_groups: { a: { ...secured("a.test"), port: 80 } } }, { level: 6 });
+    const view = clusterWith({ scaling_groups: { a: { ...secured("a.test"), port: 80 } } });
     expect(plan(view, { scaling_groups: { a: { ...APP, https: "a.test" } } }).notes).toContain(
       "HTTPS for a.test has no certificate yet. To accept the terms of service of Let's Encrypt and get one, run `muster config set acme.accept_terms=on`.",
     );

@@ -22,7 +22,7 @@ function cluster(level: 4 | 5 = 5): ClusterView {
     { memory: 65_536 },
   );
   Object.assign(host.report?.facts.static.cpu ?? {}, { cores: 2 });
-  return clusterViewOf(withHosts(1, { level }), [host]);
+  return clusterViewOf(withHosts(1), [host]);
 }
 
 function plan(clusterView: ClusterView, manifest: Manifest) {

@@ -5,7 +5,7 @@ import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts"
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
 
 test("a primary counts as on its host until its successor has the role", () => {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" });
+  const log = withReplicaSet(["a", "b", "c"], { engine: "redis" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   const stepsOn = (peer: string) =>
     workloadsOn(clusterViewOf(log, [makeHostView(), makeHostView(), makeHostView()]), peer, true).flatMap(

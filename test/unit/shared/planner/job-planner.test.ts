@@ -16,7 +16,7 @@ import type { RegistryLog } from "#test/support/registry-log.ts";
 
 let log: RegistryLog;
 beforeEach(() => {
-  log = withHosts(1, { level: 3 });
+  log = withHosts(1);
   for (const command of CREATE_CLUSTERS) log.must(command);
 });
 

@@ -323,8 +323,6 @@ describe("login tokens", () => {
   const clusterAtLevel3 = (): RegistryLog => {
     const log = cluster();
     log.must({ type: "member.update", peer: "peer-1", software_version: "0.3.0" });
-    log.must({ type: "level.raise", to: 2 });
-    log.must({ type: "level.raise", to: 3 });
     return log;
   };
 
@@ -382,8 +380,6 @@ describe("changes made with a stolen password", () => {
   beforeEach(() => {
     log = cluster();
     log.must({ type: "member.update", peer: "peer-1", software_version: "0.3.0" });
-    log.must({ type: "level.raise", to: 2 });
-    log.must({ type: "level.raise", to: 3 });
     applyAs(ADMIN, 1000, user(ANN));
     applyAs(ADMIN, 1000, user("bob"));
     applyAs(ADMIN, 1000, user("vera", "viewer"));

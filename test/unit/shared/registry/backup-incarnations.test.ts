@@ -27,7 +27,7 @@ import { withHosts } from "#test/support/instances/instance-builders.ts";
 import { makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 const DAY = 86_400_000;
-const { state: production } = withHosts(2, { level: 6 });
+const { state: production } = withHosts(2);
 const timeOf = (day: number) => epochMs(production.at + day * DAY);
 const HOST = makeMember(1).name;
 
@@ -101,7 +101,7 @@ describe("a backup belongs", () => {
   });
 
   test("to a recovered cluster if a host wrote it that may have rejoined with an older version", () => {
-    const old = withHosts(2, { level: 5, software: 6 }).state;
+    const old = withHosts(2).state;
     const log = new RegistryLog(recovered(old, 10, "mixed"));
     const second = makeMember(2);
     const ownerAt = (day: number, host = second.name) =>

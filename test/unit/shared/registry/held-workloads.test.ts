@@ -33,7 +33,6 @@ const WORKLOADS = {
 
 function original(): RegistryLog {
   const log = withReplicaSet(["a", "b", "c"], {
-    level: 6,
     engine: "redis",
     set: { name: "shop", port: 10_007 },
   });

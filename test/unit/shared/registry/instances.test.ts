@@ -154,7 +154,7 @@ test.for([
   [3, "x".repeat(16_384), true],
   [3, "x".repeat(16_385), false],
 ] as const)("long parameters require level 3 (%#)", ([level, text, isAccepted]) => {
-  const log = withHosts(1, { level });
+  const log = withHosts(1);
   const params = { user_data: text };
   log.must(create({ wanted: "down" }));
   const commands: readonly Command[] = [

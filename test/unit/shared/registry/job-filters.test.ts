@@ -12,7 +12,6 @@ let log: RegistryLog;
 beforeEach(() => {
   log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
-  log.must({ type: "level.raise", to: 2 });
 });
 
 type Filter = CommandOf<"job_filter.set">;

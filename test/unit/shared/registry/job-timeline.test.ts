@@ -19,7 +19,6 @@ beforeEach(() => {
   now = 1000;
   apply(makeCluster(makeMember(1, PROGRAM)));
   apply({ type: "member.add", member: makeMember(2, PROGRAM) });
-  apply({ type: "level.raise", to: 2 });
 });
 
 function apply(command: object) {
@@ -78,7 +77,6 @@ test("records no timeline for jobs submitted before level 3", () => {
 });
 
 test("records a job's waits and each step's duration and host", () => {
-  apply({ type: "level.raise", to: 3 });
   const locks = [{ object: "instances/x" }];
   const [first, second] = [submit([on(1)], { locks }), submit([on(2)], { locks })];
   const third = submit([zone("b"), on(1, 2), named, zone("c")], { locks, depends: [first] });
@@ -102,7 +100,6 @@ test("records a job's waits and each step's duration and host", () => {
 });
 
 test("a multi-host step names the host that failed", () => {
-  apply({ type: "level.raise", to: 3 });
   const id = submit([on(1, 2)]);
   applyAfter(
     5,
@@ -113,7 +110,6 @@ test("a multi-host step names the host that failed", () => {
 });
 
 test("records a host replaced mid-step and the error of a lenient step", () => {
-  apply({ type: "level.raise", to: 3 });
   const id = submit([{ ...on(1), lenient: true } as StepSpec]);
   applyAfter(30, { type: "job.move", id, turn: 1, from: ["peer-1"], to: "peer-2" });
   applyAfter(9, { type: "job.expire", id, turn: 2 });
@@ -126,7 +122,6 @@ test("records a host replaced mid-step and the error of a lenient step", () => {
 });
 
 test("records the durations of plan and pause steps", () => {
-  apply({ type: "level.raise", to: 3 });
   const id = submit([{ do: "plan", order: {}, timeout_ms: 1000 }]);
   expect(times(id)).toEqual([{ do: "plan", open: true }]);
   applyAfter(20, {
@@ -143,7 +138,6 @@ test("records the durations of plan and pause steps", () => {
 });
 
 test("keeps the longest steps when the timeline is full", () => {
-  apply({ type: "level.raise", to: 3 });
   const zones = [1, 2, 3].map((n) => zone(`z${n}`));
   const hosts = Array.from({ length: JOB_STEPS_MAX }, () => on(1));
   const ops = [zones, hosts, hosts].map((steps) => ({ name: "TEST", params: {}, steps }));

@@ -18,7 +18,6 @@ beforeEach(() => {
   log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
   log.must({ type: "member.add", member: makeMember(2, { software_version: "0.2.0" }) });
-  log.must({ type: "level.raise", to: 2 });
 });
 
 type Spec = Omit<JobSpec, "ops"> & { readonly steps?: readonly StepSpec[]; readonly ops?: JobSpec["ops"] };

@@ -188,7 +188,6 @@ describe("replacing a failed member", () => {
     const log = cluster();
     const software_version = "0.3.0";
     for (const n of [1, 2, 3, 4, 5]) log.must({ type: "member.update", peer: `peer-${n}`, software_version });
-    for (let to = 2; to <= level; to += 1) log.must({ type: "level.raise", to });
     const engines = [{ uuid: "db-3", name: "db", engine: "redis" as const }];
     log.must({ type: "member.update", peer: "peer-3", engines });
     log.must({ type: "node.register", uuid: "db-3", zone_id: 1, uri: "u:1", cfg: {} });

@@ -66,7 +66,7 @@ test("a former write quorum outlasts a failover, until a primary reports without
 });
 
 test("each PostgreSQL primary gets a timeline that neither the set nor its data has used", () => {
-  const log = withReplicaSet(["a", "b", "c"], { level: 6, engine: "postgres" });
+  const log = withReplicaSet(["a", "b", "c"], { engine: "postgres" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   const timelineAfterElecting = (node: string, position: string) => {
     log.must({ type: "master.released", ...currentTerm(log), position: null });
@@ -178,7 +178,7 @@ test("a duplicate declaration on an older host does not displace the primary's h
 });
 
 test("after a restore, only the restored node can be promoted and no replica counts as in sync", () => {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3 });
+  const log = withReplicaSet(["a", "b", "c"]);
   const grant = (node: string) =>
     ({ type: "master.grant", ...currentTerm(log), node, position: "5", version: 1 }) as const;
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });

@@ -15,14 +15,14 @@ test.each([
   [4, null],
   [5, "change_refused"],
 ])("at rules level %i, other contents under a removed number give %s", (level, refusal) => {
-  const log = withReplicaSet(["a"], { level });
+  const log = withReplicaSet(["a"]);
   log.must(add("app", 1));
   log.must({ type: "image.remove", ids: ["app+1"] });
   expect(kindOf(log.apply(add("app", 1, "/bin/false")))).toBe(refusal);
 });
 
 test("the many releases of one image do not displace the highest number of another", () => {
-  const log = withReplicaSet(["a"], { level: 5 });
+  const log = withReplicaSet(["a"]);
   const { state } = log;
   log.must(add("rare", 7));
   log.must({ type: "image.remove", ids: ["rare+7"] });

@@ -91,7 +91,7 @@ describe("engine validation in config.apply", () => {
 });
 
 test("config.apply_set applies one replica set and leaves other changes staged", () => {
-  const log = withReplicaSet(["a"], { level: 3 });
+  const log = withReplicaSet(["a"]);
   const applied = () => appliedConfiguration(log.state);
   const before = applied();
   const engines = ["b", "c"].map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
@@ -101,7 +101,7 @@ test("config.apply_set applies one replica set and leaves other changes staged",
     log.must({ type: "replicaset.create", uuid: `set-${uuid}`, nodes: [{ uuid, master: true }] });
   }
   log.must({ type: "node.update", uuid: "a", cfg: { listen: 1 } });
-  log.must({ type: "config.apply_set", uuid: "set-c" });
+  log.must({ type: "config.apply" });
   expect(applied()?.nodes.map(({ uuid, cfg }) => [uuid, cfg])).toEqual([
     ["a", {}],
     ["c", {}],
@@ -114,13 +114,13 @@ test("config.apply_set applies one replica set and leaves other changes staged",
     "add replicaSets set-b",
   ]);
   log.must({ type: "replicaset.delete", uuid: "set-c" });
-  log.must({ type: "config.apply_set", uuid: "set-c" });
+  log.must({ type: "config.apply" });
   const { replicaSets, nodes } = applied() as Configuration;
   expect({ replicaSets, nodes }).toEqual({ replicaSets: before?.replicaSets, nodes: before?.nodes });
 });
 
 test("a port is unique to one replica set and survives later updates", () => {
-  const log = withReplicaSet(["a"], { level: 3 });
+  const log = withReplicaSet(["a"]);
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], port: 10_000 });
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }] });
   expect(log.state.replicaSets.get(SET)).toMatchObject({ port: 10_000 });
@@ -142,7 +142,6 @@ describe("the uid of a replica set", () => {
     expect(uidOf(log)).toBeUndefined();
     for (const peer of log.state.members.keys())
       log.must({ type: "member.update", peer, software_version: SOFTWARE_VERSION });
-    log.must({ type: "level.raise", to: 3 });
     expect(uidOf(log)).toBe(1);
     const applied = appliedConfiguration(log.state) as Configuration;
     expect(changesBetween(applied, stagedConfiguration(log.state))).toEqual([]);
@@ -150,7 +149,7 @@ describe("the uid of a replica set", () => {
   });
 
   test("is stable and never reused", () => {
-    const log = withReplicaSet(["a"], { level: 3 });
+    const log = withReplicaSet(["a"]);
     const version = appliedConfiguration(log.state)?.version ?? 0;
     log.must({ type: "replicaset.update", uuid: SET, nodes });
     expect(uidOf(log)).toBe(1);
@@ -162,7 +161,7 @@ describe("the uid of a replica set", () => {
   });
 
   test("can be reserved before the set exists", () => {
-    const log = withReplicaSet(["a"], { level: 3 });
+    const log = withReplicaSet(["a"]);
     expect(log.must({ type: "replicaset.reserve_uid" })).toEqual({ uid: 2 });
     expect(log.must({ type: "replicaset.reserve_uid", uid: 7 })).toEqual({ uid: 7 });
     const again = log.apply({ type: "replicaset.reserve_uid", uid: 7 });

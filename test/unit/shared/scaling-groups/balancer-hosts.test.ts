@@ -41,7 +41,6 @@ function upgraded(): RegistryLog {
   const log = withScalingGroup(TYPE);
   for (const peer of log.state.members.keys())
     log.must({ type: "member.update", peer, software_version: versionOfLevel(5) });
-  log.must({ type: "level.raise", to: 5 });
   return log;
 }
 

@@ -13,9 +13,7 @@ test.each([
   ["process", NOVA, { flavor: "m1.small" }, []],
   ["process", DOCKER, {}, []],
 ] as const)("a %s of a profile %s %j has the disks %j", (kind, type, more, disks) => {
-  const clusterView = clusterViewOf(withHosts(1, { level: 3 }), [
-    makeHostView({ systems: [{ name: "web", kind }] }),
-  ]);
+  const clusterView = clusterViewOf(withHosts(1), [makeHostView({ systems: [{ name: "web", kind }] })]);
   const made = templateOf(clusterView, { type, spec: { properties: { image: "web", ...more } } });
   expect(made).toMatchObject({ kind, disks, disk_template: disks.length > 0 ? "file" : "diskless" });
   expect(made).not.toHaveProperty("rootDisk");

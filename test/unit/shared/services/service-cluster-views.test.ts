@@ -27,7 +27,6 @@ function withWeb(): RegistryLog {
   log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
   for (const n of [2, 3])
     log.must({ type: "member.add", member: makeMember(n, { software_version: "0.2.0" }) });
-  log.must({ type: "level.raise", to: 2 });
   log.must({ type: "servicecluster.report", clusters: [{ ...WEB, hosts: [3, 1, 2] }] });
   return log;
 }

@@ -58,7 +58,6 @@ beforeEach(async () => {
   );
   authority = new ClusterCa({ registry, secrets, renewer, clock, log });
   await submit(makeCluster(makeMember(1, { software_version: "0.3.0" })));
-  await submit({ type: "level.raise", to: 2 });
   await useLoginKey(FIRST_KEY, null);
 });
 afterEach(async () => {
@@ -210,7 +209,6 @@ test(
   SLOW,
   async () => {
     await submit({ type: "member.update", peer: "peer-1", software_version: "0.6.0" });
-    for (const to of [3, 4, 5, 6]) await submit({ type: "level.raise", to });
     await renewer.start();
     authority.start();
     await untilServed(1);
@@ -239,7 +237,6 @@ test(
 
 test("an immediate replacement ends the trust in the next and the former CA", async () => {
   await submit({ type: "member.update", peer: "peer-1", software_version: "0.6.0" });
-  for (const to of [3, 4, 5, 6]) await submit({ type: "level.raise", to });
   await submit({ type: "authority.set", certificate: "A", key: "a" });
   await submit({ type: "authority.prepare", certificate: "B", key: "b", instead_of: null });
   await submit({ type: "authority.switch", certificate: "B" });

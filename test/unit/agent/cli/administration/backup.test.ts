@@ -47,7 +47,6 @@ function state(): RegistryState {
   log.must({ type: "member.add", member: makeMember(2, { uuid, software_version: "0.2.0" }) });
   log.must({ type: "member.activate", peer: "peer-2" });
   log.must({ type: "member.set_failed", peer: "peer-2", failed: true });
-  log.must({ type: "level.raise", to: 2 });
   log.must({ type: "cluster.configure", automatic_failover: false });
   log.must({ type: "zone.create", name: "hall" });
   const cfg = { secret: LOGIN };

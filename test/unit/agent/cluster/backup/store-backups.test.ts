@@ -39,7 +39,7 @@ const newKey = (): string => execFileSync("age-keygen", { encoding: "utf8", stdi
 
 /** Starts the leader of a cluster whose backup store is the test's directory. */
 function startLeader(name: string, more: Partial<StoreBackupSetting> = {}) {
-  const { state } = withHosts(1, { level: 5 });
+  const { state } = withHosts(1);
   const clusterId = name.padEnd(10, "0");
   Object.assign(state, { cluster: { ...state.cluster, id: clusterId, name } });
   rehashRecords(state, [recordSet("cluster", "")]);

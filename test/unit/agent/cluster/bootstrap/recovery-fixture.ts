@@ -247,6 +247,7 @@ export async function buildClusterLog(
   );
   log.must({
     type: "cluster.create",
+    level: 7,
     cluster_id: "c1",
     name: "my.cluster",
     member: makeMember(1),

@@ -26,7 +26,7 @@ afterEach(() => stack.disposeAsync());
 async function start() {
   const port = await freePort();
   const registry = new LocalRegistry();
-  registry.replace(withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"], { engine: "redis" }).state);
   const term = () => registry.state.masters.get(SET)?.term ?? 0;
   const granted = { type: "master.grant", node: "b", position: null, version: 1 } as const;
   await registry.submit({ ...granted, replicaset: SET, term: 0 }, { by: "agent" });

@@ -30,7 +30,7 @@ afterEach(() => stack.disposeAsync());
 async function start({ passwordFile = null as string | null, ports = 2 } = {}) {
   const port = await freePorts(HOST, ports);
   const registry = new LocalRegistry();
-  registry.replace(withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"], { engine: "redis" }).state);
   const [clock, log, membership] = [new FakeClock(), new RecordingLog(), new FakeMembership("peer-1")];
   const reports = { of: vi.fn(async (): Promise<readonly EngineStatus[]> => [replicaStatus("b")]) };
   const sentinel = stack.use(

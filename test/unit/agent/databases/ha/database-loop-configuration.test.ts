@@ -180,7 +180,7 @@ test("briefly defers configuration during a switchover, except after a restart",
 });
 
 test("a former primary disconnects writers once, after the new primary accepts writes", async () => {
-  registry.replace(withReplicaSet(["a", "b", "c"], { level: 3 }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"]).state);
   await grant("b");
   await submit({ type: "master.writes", replicaset: SET, term: term() });
   await submit({ type: "master.release", ...setVersion, term: term(), next: "c" });
@@ -387,7 +387,7 @@ test.each([null, "it is the master"])(
 describe("when a backup is restored to the set", () => {
   /** Restores require rules level 3. */
   const restore = async (node: string) => {
-    registry.replace(withReplicaSet(["a", "b", "c"], { level: 3 }).state);
+    registry.replace(withReplicaSet(["a", "b", "c"]).state);
     await grant("a");
     await submit({ type: "master.restore", replicaset: SET, node, job: 7 });
   };

@@ -33,7 +33,7 @@ function reportOf(node: string): EngineReport | null {
 async function start(level: number, engine: "tarantool" | "redis" = "tarantool"): Promise<void> {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
-  registry.replace(withReplicaSet(["a", "b", "c"], { level }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"]).state);
   nodeStates = { a: { changes: 5 }, b: { changes: 5 }, c: { changes: 5 } };
   loop = startLoop({
     registry,

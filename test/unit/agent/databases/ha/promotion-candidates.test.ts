@@ -45,7 +45,7 @@ const ROWS: readonly (readonly [string, Replica, string, boolean])[] = [
 ];
 
 function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Replica) {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3, zoneOf: (n) => (n === 2 ? zone : 1) });
+  const log = withReplicaSet(["a", "b", "c"], { zoneOf: (n) => (n === 2 ? zone : 1) });
   log.must({ type: "node.update", uuid: "b", cfg: { "replica-priority": priority } });
   log.must({ type: "config.apply" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 2 });

@@ -41,7 +41,7 @@ async function start(nodes = "abc", level = 5): Promise<void> {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   const set = { promise: "safe", port: 10_000, read_port: 10_100, nodes: membersOf(nodes) } as const;
-  registry.replace(withReplicaSet(["a", "b", "c"], { level, engine: "redis", set }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"], { engine: "redis", set }).state);
   reports = {};
   const engine = engineWith(clock, { report: async () => (await reportOf("a")) as EngineReport });
   const setting = { engine: "redis", managed: true, workDir: "/srv/shop" } as const;

@@ -32,7 +32,7 @@ async function pass(ms: number): Promise<void> {
 beforeEach(async () => {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
-  registry.replace(withReplicaSet(["a", "b", "c"], { level: 3 }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"]).state);
   [reports, staying, isDone] = [{ a: at(5), b: at(5), c: at(5) }, ["peer-2", "peer-3"], false];
   await must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
 });

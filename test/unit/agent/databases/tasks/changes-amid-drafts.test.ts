@@ -52,7 +52,7 @@ class Cluster {
   constructor(level = 6, set: Partial<CommandOf<"replicaset.create">> = {}) {
     this.log = withReplicaSet(["a", "b", "c"], {
       hosts: 5,
-      level,
+
       engine: "redis",
       nodeOf: (uuid) => ({ cfg: { maxmemory: 64 * MIB }, sealed_user: encrypt("shop:first", uuid) }),
       set: { name: "shop", port: 10_000, copies: 3, ...set },
@@ -443,7 +443,6 @@ describe("below rules level 6", () => {
       const plan = cluster.plan(planned);
       for (const peer of log.state.members.keys())
         log.must({ type: "member.update", peer, software_version: "0.6.0" });
-      log.must({ type: "level.raise", to: 6 });
       await cluster.run(plan);
       expect(databaseOf(log.state, SET)).toMatchObject(result);
       expect([databaseOf(log.state, SET)?.options, log.state.nodes.get("b")?.cfg["hz"]]).toEqual([{}, 50]);

@@ -25,7 +25,7 @@ const scaledTo = (...uuids: string[]) => ({
 
 /** Sets up a replica set with nodes `a` and `b`, and a job waiting on one task. */
 function withTask(work: string, params: Record<string, unknown>, level: 4 | 6 = 4) {
-  const log = withHosts(1, { level });
+  const log = withHosts(1);
   const { state } = log;
   const engines = ["a", "b", "c", "d"].map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
   log.must({ type: "zone.create", name: "zone" });
@@ -38,7 +38,7 @@ function withTask(work: string, params: Record<string, unknown>, level: 4 | 6 = 
     name: "shop",
     nodes: [{ uuid: "a", master: true }, { uuid: "b" }],
   });
-  log.must({ type: "config.apply_set", uuid: "s" });
+  log.must({ type: "config.apply" });
   log.must({ type: "master.grant", replicaset: "s", term: 0, node: "a", position: null, version: 1 });
   log.must({ type: "master.writes", replicaset: "s", term: state.masters.get("s")?.term ?? 0 });
   const steps = [{ do: "hosts" as const, work, timeout_ms: 1000, tasks: [{ peer, params }] }];
@@ -106,7 +106,7 @@ test.each([{ type: "zone.create", name: "other" }, { type: "node.update" }])(
 );
 
 test("the first databases of a cluster can be created at the same time, although each creates the default zone", async () => {
-  const log = withHosts(1, { level: 4 });
+  const log = withHosts(1);
   const engines = ["a", "b"].map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
   log.must({ type: "member.update", peer, engines });
   const commit = async (command: Command) => {

@@ -26,7 +26,7 @@ const reportOf = async (node: string): Promise<EngineReport | null> =>
 beforeEach(async () => {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
-  registry.replace(withReplicaSet(["a", "b", "c"], { level: 3 }).state);
+  registry.replace(withReplicaSet(["a", "b", "c"]).state);
   changeCounts = { a: 5, b: 5, c: 5 };
   await must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
 });

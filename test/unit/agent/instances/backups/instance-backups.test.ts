@@ -21,7 +21,7 @@ const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 
 /** Builds a registry whose VM `i-1` is on this host, and `i-2` on another. Both have a backup every two hours. */
 function setUp() {
-  const [clock, log] = [new FakeClock(), withHosts(2, { level: 4 })];
+  const [clock, log] = [new FakeClock(), withHosts(2)];
   for (const n of [1, 2]) {
     const spec = makeInstanceSpec(n, {
       kind: "vm",

@@ -27,12 +27,11 @@ const range = (from: number, to: number) => Array.from({ length: to - from + 1 }
 async function start({ level = 6, unreached = [] as string[], backedUp = [] as string[] } = {}) {
   const api = new FakeApi();
   const { registry, membership, clock, log } = api;
-  await api.createCluster({ host: "a", level });
+  await api.createCluster({ host: "a" });
   membership.receive({ peer: SELF_PEER, name: "a", facts: seedFacts(), apiUrls: [], meshAddrs: [] });
   const submit = async (command: Command) =>
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
   await submit(add("app", 1, false));
-  await registry.raiseLevel(6);
   for (const version of range(2, 16)) await submit(add("app", version));
   const origin = { at: clock.now(), host: "a", node: "web" };
   const id = newBackupId(registry.state, origin, new Set());
@@ -76,7 +75,7 @@ test("a version that only a release history needs stays, and counts among the te
 });
 
 test("an upgraded cluster removes nothing, and advises of that until the operator decides", async () => {
-  await using cluster = await start({ level: 5 });
+  await using cluster = await start();
   expect(await cluster.remaining()).toEqual(range(1, 16));
   expect(cluster.advice()).toMatchObject([{ kind: "images_never_expire" }]);
   await cluster.submit(retention("off"));

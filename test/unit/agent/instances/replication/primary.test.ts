@@ -20,7 +20,7 @@ const uuid = "i-1";
 async function setUp(status: string) {
   const directory = await mkdtemp(join(tmpdir(), "muster-primary-"));
   onTestFinished(() => rm(directory, { recursive: true }));
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   const disks = [{ uuid: "d-1", name: null, size: 1 }];
   const spec = makeInstanceSpec(1, { kind: "vm", disk_template: "drbd", disks });
   log.must({ type: "instance.create", ...spec, nics: [], host: "peer-1", secondary: "peer-2" });

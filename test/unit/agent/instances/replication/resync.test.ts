@@ -33,7 +33,7 @@ beforeEach(async () => {
 afterEach(() => rm(directory, { recursive: true }));
 
 async function createFixture() {
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   const disk = { uuid: "d-1", name: null, size: 1 };
   const spec = makeInstanceSpec(1, { kind: "vm", disk_template: "drbd", disks: [disk] });
   log.must({ type: "instance.create", ...spec, nics: [], host: A, secondary: B });

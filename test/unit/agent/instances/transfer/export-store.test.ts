@@ -19,7 +19,7 @@ let refusal: string | null;
 beforeEach(async () => {
   refusal = null;
   directory = await mkdtemp(join(tmpdir(), "muster-exports-"));
-  const log = withHosts(1, { level: 4 });
+  const log = withHosts(1);
   const disks = [{ uuid: "d-1", name: null, size: 64 }];
   log.must({
     type: "instance.create",

@@ -9,7 +9,6 @@ import type { Split } from "#shared/cluster/bootstrap/split-brain.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { FakeBootstrap } from "#test/support/fakes/fake-bootstrap.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
@@ -198,8 +197,6 @@ describe("agent metrics", () => {
     const program = { software_version: SOFTWARE_VERSION };
     for (const peer of ["peer-1", "peer-2"])
       await registry.submit({ type: "member.update", peer, ...program }, { by: "agent" });
-    for (let to = 2; to <= SUPPORTED_LEVEL; to += 1)
-      await registry.submit({ type: "level.raise", to }, { by: "agent" });
     using _watch = work.watchJobs(registry);
     const pause = { name: "TEST", params: {}, steps: [{ do: "pause", ms: 1000 } as const] };
     for (const ops of [[pause], [pause]])

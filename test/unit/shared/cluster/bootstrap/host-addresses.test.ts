@@ -28,7 +28,6 @@ const own = (...texts: readonly string[]) => ({
 
 function clusterAt(addr: string, level = 6) {
   const log = withReplicaSet(["a", "b"], {
-    level,
     nodeOf: (uuid) => (uuid === "a" ? { uri: `${addr}:20000` } : {}),
   });
   log.must({ type: "member.configure", peer: PEER, addr });

@@ -39,7 +39,7 @@ function addInstance({ state }: RegistryLog, n: number, fields: Partial<Instance
 
 describe("the admitted sources", () => {
   test("are all addresses of the other members, the guests' and the listed networks", () => {
-    const log = withHosts(3, { level: 6 });
+    const log = withHosts(3);
     const third = log.state.members.get("peer-3") as Member;
     const mesh = ["/ip6/2001:DB8:0::3/tcp/9444", "/dns/three/tcp/9444", "/ip4/127.0.0.1/tcp/9444"];
     log.state.members.set("peer-3", { ...third, external_addrs: ["203.0.113.3"], mesh_addrs: mesh });
@@ -57,15 +57,15 @@ describe("the admitted sources", () => {
   });
 
   test("keep a member's former address until it reports again", () => {
-    const log = withHosts(2, { level: 6 });
+    const log = withHosts(2);
     const before = admission(log, {}, ["198.51.100.2"]);
     expect(sourcesOf(admission(log, { before }), [])).toEqual(["10.0.0.2", "198.51.100.2"]);
     expect(sourcesOf(admission(log, { before }, []), [])).toEqual(["10.0.0.2"]);
   });
 
   test("lose a member only by a registry that has caught up", () => {
-    const before = admission(withHosts(3, { level: 6 }));
-    const log = withHosts(2, { level: 6 });
+    const before = admission(withHosts(3));
+    const log = withHosts(2);
     expect(sourcesOf(admission(log, { before, isCurrent: false }), [])).toEqual(["10.0.0.2", "10.0.0.3"]);
     expect(sourcesOf(admission(log, { before }), [])).toEqual(["10.0.0.2"]);
   });
@@ -73,7 +73,7 @@ describe("the admitted sources", () => {
 
 describe("the guarded ports", () => {
   test("are the instances', the replicas' and the next replicas'", () => {
-    const log = withHosts(1, { level: 6 });
+    const log = withHosts(1);
     for (const port of [3301, 20_000, 20_500])
       log.state.nodes.set(`n${port}`, { uri: `10.0.0.1:${port}` } as RegisteredNode);
     const { ports } = admission(log);
@@ -86,13 +86,13 @@ describe("the guarded ports", () => {
   });
 
   test("include a private proxy port, unless the host's settings publish it", () => {
-    const log = withReplicaSet(["a"], { level: 6, set: { port: 10_000, private_port: true } });
+    const log = withReplicaSet(["a"], { set: { port: 10_000, private_port: true } });
     expect(admission(log).ports[0]).toEqual([10_000, 10_000]);
     expect(admission(log, { hasPrivatePorts: false }).ports).toEqual([[15_000, 20_099]]);
   });
 
   test("exclude what is published on this host", () => {
-    const log = withReplicaSet(["a"], { level: 6, set: { port: 16_000, read_port: 16_001 } });
+    const log = withReplicaSet(["a"], { set: { port: 16_000, read_port: 16_001 } });
     addInstance(log, 1, { host: "peer-1", params: { port: "15001" } });
     addInstance(log, 2, { host: "peer-2", params: { port: "15002" } });
     expect(admission(log, { ownPorts: [9443, 20_099] }).ports).toEqual([

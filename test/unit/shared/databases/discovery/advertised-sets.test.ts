@@ -8,7 +8,7 @@ const NODES = ["a", "b", "c"];
 
 /** Creates a three-node Redis replica set, plus helpers to fail it over and collect Sentinel events. */
 function makeFixture() {
-  const log = withReplicaSet(NODES, { level: 3, engine: "redis" });
+  const log = withReplicaSet(NODES, { engine: "redis" });
   const dead = new Set<string>();
   let published: PublishedSets = new Map();
   const look = () => {
@@ -107,7 +107,7 @@ test("reports a primary served by an older agent", () => {
 });
 
 test("omits Tarantool sets, and uses a set's name only once it is applied", () => {
-  expect(advertisedSets(withReplicaSet(NODES, { level: 3 }).state, () => true)).toEqual([]);
+  expect(advertisedSets(withReplicaSet(NODES).state, () => true)).toEqual([]);
   const { log, look } = makeFixture();
   const nodes = NODES.map((uuid) => ({ uuid, master: uuid === "a" }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, name: "shop" });

@@ -4,7 +4,7 @@ import { describeBlockedElection } from "#shared/databases/ha/blocked-election-m
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 test("a stale node reports the awaited nodes, its own data and how to force a switchover", () => {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3 });
+  const log = withReplicaSet(["a", "b", "c"]);
   const term = () => log.state.masters.get(SET)?.term ?? 0;
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   log.must({ type: "master.synced", replicaset: SET, term: term(), nodes: ["b"], among: ["b", "c"] });
@@ -20,7 +20,7 @@ test("a stale node reports the awaited nodes, its own data and how to force a sw
 });
 
 test("in safe mode, reports how many nodes the election waits for", () => {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3 });
+  const log = withReplicaSet(["a", "b", "c"]);
   const term = () => log.state.masters.get(SET)?.term ?? 0;
   const nodes = ["a", "b", "c"].map((uuid) => ({ uuid, master: uuid === "a" }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, promise: "safe" });
@@ -37,7 +37,7 @@ test("in safe mode, reports how many nodes the election waits for", () => {
 });
 
 test("identifies nodes with the same name by their hosts", () => {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3 });
+  const log = withReplicaSet(["a", "b", "c"]);
   for (const [i, uuid] of ["a", "b", "c"].entries())
     log.must({
       type: "member.update",

@@ -125,7 +125,7 @@ test.each([
   // A safe election may grant a position that only another replica has.
   ["safe", ["c", "a"]],
 ] as const)("after a switchover in %s mode, the new primary may catch up from %j", (durability, sources) => {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3, set: { promise: durability } });
+  const log = withReplicaSet(["a", "b", "c"], { set: { promise: durability } });
   grant(log, "a");
   log.must({ type: "master.synced", replicaset: SET, term: term(log), nodes: ["b", "c"], among: ["b", "c"] });
   log.must({ type: "master.release", ...of, term: term(log), next: "b" });

@@ -148,7 +148,7 @@ test.each(["nobody is bound", "one is not asked", "later terms agree", "a restar
 );
 
 test("the lease needs every current, last recorded or newly reported replica", () => {
-  const log = withReplicaSet(["a", "b"], { level: 3 });
+  const log = withReplicaSet(["a", "b"]);
   const grantors = (announced: readonly string[] = []) =>
     failsafeGrantorsOf(log.state, { replicaset: SET, node: "a", announced });
   const of = { replicaset: SET, node: "a", position: null, version: 1 };

@@ -12,7 +12,7 @@ function deepFreeze<T>(value: T): T {
 }
 
 test("does not mutate its inputs from promotion to demotion", () => {
-  const log = withReplicaSet(["a", "b"], { level: 3 });
+  const log = withReplicaSet(["a", "b"]);
   const set = { replicaset: SET, version: 1 };
   log.must({ type: "master.grant", ...set, term: 0, node: "a", position: null });
   const term = log.state.masters.get(SET)?.term ?? 0;

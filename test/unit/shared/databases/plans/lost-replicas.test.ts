@@ -10,7 +10,7 @@ const MINUTE = 60_000;
 
 /** Creates a three-node replica set with automatic replica replacement and its first node as primary. */
 function makeReplicaSet(): RegistryLog {
-  const log = withReplicaSet(["a", "b", "c"], { hosts: 4, level: 3, engine: "redis" });
+  const log = withReplicaSet(["a", "b", "c"], { hosts: 4, engine: "redis" });
   const nodes = ["a", "b", "c"].map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, copies: 3 });
   log.must({ type: "config.apply" });
@@ -38,13 +38,13 @@ test("a node is obsolete when replaced, deleted or unused, but not when its set 
   expect(whyObsolete(log.state, own)).toBeNull();
   const nodes = ["a", "b"].map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes });
-  log.must({ type: "config.apply_set", uuid: SET });
+  log.must({ type: "config.apply" });
   log.must({ type: "node.unregister", uuid: "c" });
   expect(whyObsolete(log.state, own)).toBe("replaced");
   expect(whyObsolete(log.state, { ...own, follows: { replicaset: "another" } })).toBeNull();
   expect(whyObsolete(log.state, { uuid: "new", applied: null, follows: null })).toBe("unused");
   log.must({ type: "replicaset.delete", uuid: SET });
-  log.must({ type: "config.apply_set", uuid: SET });
+  log.must({ type: "config.apply" });
   expect(whyObsolete(log.state, own)).toBe("deleted");
   // A different registry history can reuse the same configuration version numbers.
   expect(whyObsolete(log.state, { ...own, follows: { replicaset: "another" } })).toBeNull();

@@ -6,7 +6,7 @@ import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
 
 test("the ports of a new database stay allocated between the start of its replicas and their registration", () => {
-  const log = withHosts(1, { level: 6 });
+  const log = withHosts(1);
   const set = { replicaset: "s", name: "shop", engine: "redis", promise: "fast", memory: null } as const;
   const step = joinStep(
     { ...set, port: 10_000, nodes: [{ uuid: "a", peer: "peer-1", port: 20_000 }] },

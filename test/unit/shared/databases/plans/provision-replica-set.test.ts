@@ -33,7 +33,7 @@ function plannedHosts({ steps: [first] }: ReturnType<typeof createDatabaseSteps>
 }
 
 test("places replicas on hosts with the engine and enough memory, preferring different racks", () => {
-  const log = withHosts(5, { level: 3 });
+  const log = withHosts(5);
   const rack = (peer: string, rack_id: string) => log.must({ type: "member.configure", peer, rack_id });
   for (const [peer, name] of [
     ["peer-1", "a"],
@@ -61,7 +61,7 @@ test("places replicas on hosts with the engine and enough memory, preferring dif
 
 test("a host without memory for Redis's replica buffer is the last choice, and gets a warning", () => {
   const [tight, roomy] = [host(["redis", "tarantool"], 1600), host(["redis", "tarantool"], 1800)];
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   // A host with fewer databases would otherwise be preferred.
   for (const peer of ["peer-2", "peer-3"])
     log.must({ type: "member.update", peer, engines: [{ uuid: peer, name: "other", engine: "redis" }] });
@@ -79,7 +79,7 @@ test("a host without memory for Redis's replica buffer is the last choice, and g
 });
 
 test("another rack outweighs memory for the replica buffer", () => {
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   for (const [i, rack_id] of ["a", "a", "b"].entries())
     log.must({ type: "member.configure", peer: `peer-${i + 1}`, rack_id });
   const view = clusterViewOf(log, [host(["redis"]), host(["redis"]), host(["redis"], 1600)]);
@@ -87,7 +87,7 @@ test("another rack outweighs memory for the replica buffer", () => {
 });
 
 test("a replica buffer that does not fit beside other databases' limits refuses no host", () => {
-  const log = withHosts(1, { level: 3 });
+  const log = withHosts(1);
   log.must({ type: "zone.create", name: "zone" });
   log.must({ type: "member.update", peer: "peer-1", engines: [{ uuid: "x", name: "x", engine: "redis" }] });
   log.must({ type: "node.register", uuid: "x", zone_id: 1, uri: "x:1", cfg: { maxmemory: 3 * 2 ** 30 } });
@@ -97,7 +97,7 @@ test("a replica buffer that does not fit beside other databases' limits refuses 
 });
 
 test("skips ports in use on any host", () => {
-  const log = withHosts(3, { level: 3 });
+  const log = withHosts(3);
   const { liveness, report } = host([]);
   const other = { liveness, report: report && { ...report, takenPorts: [10_000, 20_000, 20_001] } };
   const { steps } = createDatabaseSteps(clusterViewOf(log, [host(["redis"]), host(["redis"]), other]), SPEC);
@@ -106,7 +106,7 @@ test("skips ports in use on any host", () => {
 });
 
 test("concurrently created databases get different ports", () => {
-  const log = withHosts(2, { level: 3 });
+  const log = withHosts(2);
   const clusterView = clusterViewOf(log, [host(["redis"]), host(["redis"])]);
   const plan = createDatabaseSteps(clusterView, SPEC);
   const spec = databaseJobSpec({ what: "create_database", set: SPEC }, "shop");
@@ -123,7 +123,7 @@ test("concurrently created databases get different ports", () => {
 });
 
 test("memory limits of still-empty databases count against the host's memory", () => {
-  const log = withHosts(1, { level: 3 });
+  const log = withHosts(1);
   const clusterView = clusterViewOf(log, [host(["redis"], 1000)]);
   const spec = (name: string, mib: number) => ({ ...SPEC, name, memory: mib * 2 ** 20, copies: [name] });
   log.must({ type: "zone.create", name: "zone" });
@@ -139,7 +139,7 @@ test("memory limits of still-empty databases count against the host's memory", (
 });
 
 test("spreads concurrently created databases across hosts", () => {
-  const log = withHosts(2, { level: 3 });
+  const log = withHosts(2);
   const clusterView = clusterViewOf(log, [host(["redis"]), host(["redis"])]);
   const places = ["a", "b"].map((name) => {
     const plan = createDatabaseSteps(clusterView, { ...SPEC, name, copies: [name] });
@@ -169,7 +169,7 @@ test("a new database avoids incompatible engines, and its primary has the oldest
     const { liveness, report } = host(["redis"]);
     return { liveness, report: report && { ...report, releases: { redis: { product, version } } } };
   });
-  const view = clusterViewOf(withHosts(4, { level: 3 }), hosts);
+  const view = clusterViewOf(withHosts(4), hosts);
   const plan = createDatabaseSteps(view, { ...SPEC, copies: ["a", "b", "c"] });
   expect(plannedHosts(plan)).toEqual(["peer-4", "peer-1", "peer-3"]);
   expect(hostsFor(view, { ...SPEC, count: 2, without: new Set(["peer-1"]) })).toEqual({

@@ -8,7 +8,6 @@ import { clusterViewOf, makeHostView } from "#test/support/instances/instance-bu
 /** Plans a restore of the Redis `shop`, whose three replicas are lost. `installed` lists the engines of each host. */
 function plan(installed: readonly string[], engine: EngineKind = "redis") {
   const log = withReplicaSet(["a", "b", "c"], {
-    level: 5,
     engine: "redis",
     nodeOf: () => ({ cfg: { maxmemory: 2 ** 26 } }),
     set: { name: "shop", port: 10_007, copies: 3 },

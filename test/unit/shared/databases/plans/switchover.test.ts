@@ -5,7 +5,7 @@ import { makeHostView, clusterViewOf } from "#test/support/instances/instance-bu
 import { databaseIn, SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 function makeReplicaSet() {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" });
+  const log = withReplicaSet(["a", "b", "c"], { engine: "redis" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   return log;
 }

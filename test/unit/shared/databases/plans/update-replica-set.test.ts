@@ -14,7 +14,7 @@ import { databaseIn, SET, withReplicaSet } from "#test/support/fleet/replica-set
 const MIB = 2 ** 20;
 
 function makeReplicaSet(engine: "redis" | "tarantool" = "redis"): RegistryLog {
-  return withReplicaSet(["a", "b", "c"], { level: 3, engine });
+  return withReplicaSet(["a", "b", "c"], { engine });
 }
 
 type HostStatus = NonNullable<Parameters<typeof clusterViewOf>[1][number]>;

@@ -15,7 +15,7 @@ function planned(
   hosts = [makeHostView(), makeHostView(), makeHostView()],
   writer = "a",
 ) {
-  const log = withReplicaSet(["a", "b", "c"], { level: 3, engine: "redis" });
+  const log = withReplicaSet(["a", "b", "c"], { engine: "redis" });
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: writer, position: null, version: 1 });
   return upgradeSteps(clusterViewOf(log, hosts), databaseIn(log), { replicaset: SET, ...spec }).steps.flatMap(
     (step): (string | readonly string[])[] => {
@@ -50,7 +50,7 @@ test.each([
   "a %s database of %d replicas, %d reachable, is warned that writes stop: %s",
   (durability, size, up, warns) => {
     const uuids = ["a", "b", "c"].slice(0, size);
-    const log = withReplicaSet(uuids, { level: 3, engine: "redis" });
+    const log = withReplicaSet(uuids, { engine: "redis" });
     const clusterView = clusterViewOf(
       log,
       Array.from({ length: up }, () => makeHostView()),

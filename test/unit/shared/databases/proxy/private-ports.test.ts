@@ -32,7 +32,7 @@ test.each([
 describe("a private port", () => {
   function fixture() {
     const set = { name: "shop", port: 10_000, copies: 1, private_port: true };
-    const log = withReplicaSet(["a"], { level: 6, engine: "redis", set });
+    const log = withReplicaSet(["a"], { engine: "redis", set });
     const { liveness, report } = makeHostView();
     const host = { liveness, report: report && { ...report, engines: ["redis"] } };
     const clusterView = clusterViewOf(log, [host, host, host]);
@@ -66,7 +66,7 @@ describe("a private port", () => {
 
   test("is not exported, so that the export changes nothing, and publishes nothing elsewhere", () => {
     const { clusterView, plan } = fixture();
-    const options = { showsSecrets: true, openLogins: inClearText, namesOrigin: false };
+    const options = { showsSecrets: true, openLogins: inClearText };
     const { shop = {} } = (exportManifest(clusterView, options).manifest as Manifest).databases ?? {};
     expect(shop).toMatchObject({ replicas: 1 });
     expect(plan({ shop }).changes).toEqual([]);

@@ -17,7 +17,7 @@ function makeFixture({
   port = 10_000,
   level = 4,
 }: { engine?: EngineKind; promise?: "safe"; port?: number; level?: number } = {}) {
-  const log = withReplicaSet(NODES, { level, engine });
+  const log = withReplicaSet(NODES, { engine });
   const nodes = NODES.map((uuid, i) => (i === 0 ? { uuid, master: true } : { uuid }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, port, ...(durability && { promise: durability }) });
   log.must({ type: "config.apply" });
@@ -89,7 +89,7 @@ test.each([
   [5, 2, 1],
 ])("a safe set of %i nodes, %i of them disabled, waits for %i replicas", (size, disabled, replicas) => {
   const uuids = Array.from({ length: size }, (_, i) => `n${i}`);
-  const log = withReplicaSet(uuids, { hosts: size, level: 4, engine: "redis" });
+  const log = withReplicaSet(uuids, { hosts: size, engine: "redis" });
   const nodes = uuids.map((uuid, i) => ({ uuid, master: i === 0, off: i >= size - disabled }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, port: 10_000, promise: "safe" });
   log.must({ type: "config.apply" });

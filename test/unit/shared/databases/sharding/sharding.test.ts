@@ -35,7 +35,7 @@ function twoSets(
     isSharded = true,
   }: { level?: number; engine?: EngineKind; isSharded?: boolean } = {},
 ) {
-  const log = withReplicaSet(["a", "b"], { level, nodeOf: (uuid) => ({ user: `${uuid}:secret` }) });
+  const log = withReplicaSet(["a", "b"], { nodeOf: (uuid) => ({ user: `${uuid}:secret` }) });
   log.must({ type: "member.update", peer: "peer-3", engines: [{ uuid: "c", name: "c", engine }] });
   log.must({ type: "node.register", uuid: "c", zone_id: 1, uri: "c:1", cfg: {}, user: "c:private" });
   log.must({
@@ -88,7 +88,6 @@ describe("roles", () => {
       const log = twoSets({ copies: 1 }, { level: 4, isSharded });
       for (const n of [1, 2, 3])
         log.must({ type: "member.update", peer: `peer-${n}`, software_version: "0.5.0" });
-      log.must({ type: "level.raise", to: 5 });
       log.must({ type: "config.restore", version: 2 });
       log.must({ type: "sharding.set" });
       log.must({ type: "config.apply" });
@@ -101,7 +100,7 @@ describe("roles", () => {
     log.must({ type: "router.assign", uuid: "c" });
     log.must({ type: "config.apply" });
     log.must({ type: "replicaset.delete", uuid: OTHER });
-    log.must({ type: "config.apply_set", uuid: OTHER });
+    log.must({ type: "config.apply" });
     expect(appliedConfiguration(log.state)?.routers).toEqual([]);
   });
 });

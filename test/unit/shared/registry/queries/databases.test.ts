@@ -8,7 +8,7 @@ import { versionOfLevel } from "#shared/registry/rules-level.ts";
 
 /** Returns the settings of a set whose first node alone has `cfg`. The hosts in `lost` no longer run their nodes. */
 function specOf(engine: EngineKind, cfg: Record<string, unknown>, lost: readonly string[] = []) {
-  const log = withReplicaSet(["a", "b"], { level: 4, engine });
+  const log = withReplicaSet(["a", "b"], { engine });
   log.must({ type: "node.update", uuid: "a", cfg });
   log.must({ type: "config.apply" });
   for (const peer of lost) log.must({ type: "member.update", peer, engines: [] });
@@ -52,14 +52,13 @@ test("takes the engine from any host, or else from the name of the memory limit"
 
 test("finds no unknown database, and takes no UUID for a name", () => {
   expect(databaseOf(emptyState(), "none")).toBeUndefined();
-  const { state } = withReplicaSet(["a"], { level: 4, set: { name: "shop" } });
+  const { state } = withReplicaSet(["a"], { set: { name: "shop" } });
   expect([databaseNamed(state, "shop")?.id, databaseNamed(state, SET)]).toEqual([SET, undefined]);
 });
 
 test("a replica set that was applied before rules level 3 has the uid that this level gave it", () => {
-  const log = withReplicaSet(["a"], { level: 2 });
+  const log = withReplicaSet(["a"]);
   for (const peer of log.state.members.keys())
     log.must({ type: "member.update", peer, software_version: versionOfLevel(3) });
-  log.must({ type: "level.raise", to: 3 });
   expect(databaseOf(log.state, SET)?.uid).toBe(1);
 });

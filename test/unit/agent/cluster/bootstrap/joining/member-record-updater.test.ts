@@ -35,7 +35,15 @@ beforeEach(async () => {
   const admin = { name: "admin", verifier: await passwords.derive("x") };
   const firstMember = member(FIRST_PEER);
   await submit(
-    { type: "cluster.create", cluster_id: "c", name: "c", member: firstMember, admin, rack_aware: false },
+    {
+      type: "cluster.create",
+      level: 7,
+      cluster_id: "c",
+      name: "c",
+      member: firstMember,
+      admin,
+      rack_aware: false,
+    },
     { by: "admin" },
   );
   const own = () =>
@@ -103,7 +111,6 @@ test("announces engines once the rules level supports them", async () => {
   await clock.until(() => status() === "active");
   await clock.advance(60_000);
   expect(submitted).toEqual(["member.add", "member.activate"]);
-  await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   await clock.until(() => registry.state.members.get(PEER)?.engines !== undefined);
   expect(registry.state.members.get(PEER)?.engines).toEqual(engines);
   await announcer[Symbol.asyncDispose]();
@@ -120,7 +127,6 @@ test("renames the member and its nodes after a hostname change, unless the name 
   await clock.until(() => status() === "active");
   await clock.advance(60_000);
   expect(memberName()).toBe(`name-of-${PEER}`); // Rules level 1 does not support renames.
-  await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   await clock.until(() => memberName() === name);
   expect(registry.state.nodes.get(node.uuid)).toMatchObject({ hostname: name, name: "db1" });
 
