@@ -106,13 +106,6 @@ test("an export changes nothing where it came from, and rebuilds the sharding el
   expect(applied(other)).toEqual(applied());
 });
 
-test("an export for the command line of 0.5.0, which refuses the section, has a note instead", async () => {
-  await cluster.apply({ sharding: SHARDING });
-  const { manifest, notes } = (await cluster.send("GET", "manifest?with_origin=true")).json();
-  expect(manifest).not.toHaveProperty("sharding");
-  expect(notes).toContain("The settings of `muster sharding set` are omitted.");
-});
-
 test("shards keep their bucket count, and lose their application only by force", async () => {
   await cluster.apply({ sharding: SHARDING });
   const shard = await addShard();

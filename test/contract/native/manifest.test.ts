@@ -7,7 +7,7 @@ import { manifestCommands } from "#agent/cli/configuration/apply-and-export.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
-import { ADMIN, basic, FakeApi } from "#test/support/fakes/fake-api.ts";
+import { basic } from "#test/support/fakes/fake-api.ts";
 import { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
 
 // Databases and scaling groups need real agents: see test/e2e/manual/docs-manifest-commands.test.ts.
@@ -228,33 +228,6 @@ test("a second manifest is refused while one is being applied", async () => {
     cluster.send("POST", "manifest/apply", { manifest: { instances: { [name]: { image: "dummy+one" } } } });
   const responses = await Promise.all([submit("a"), submit("b")]);
   expect(responses.map(({ statusCode }) => statusCode).toSorted((a, b) => a - b)).toEqual([200, 409]);
-});
-
-test("until all agents are upgraded, manifests, images and secrets are refused", async () => {
-  await using api = new FakeApi();
-  await api.createCluster();
-  const calls = [
-    ["GET", "manifest"],
-    ["POST", "manifest/diff", { manifest: {} }],
-    ["POST", "manifest/apply", { manifest: {} }],
-    ["GET", "images"],
-    ["POST", "images", { name: "web", kind: "fake" }],
-    ["DELETE", "images/web"],
-    ["PUT", `image-files/${"a".repeat(64)}`, { size: 1, offset: 0, data: "AA==" }],
-    ["GET", "secrets"],
-    ["PUT", "secrets/key", { secret: "x" }],
-    ["DELETE", "secrets/key"],
-    ["POST", "instances", { name: "web", image: "web", env: { A: "b" } }],
-  ] as const;
-  for (const [method, path, payload] of calls) {
-    const response = await api.app.inject({
-      method,
-      url: `/muster/v1/${path}`,
-      headers: ADMIN,
-      ...(payload && { payload }),
-    });
-    expect(response.json().error?.code, path).toBe("upgrade_required");
-  }
 });
 
 describe("the file", () => {

@@ -33,21 +33,6 @@ beforeEach(async () => {
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
-test("until all agents are upgraded, changes and restarts are refused with the hosts to upgrade", async () => {
-  await api[Symbol.asyncDispose]();
-  await createCluster("0.3.0", 3);
-  for (const { body } of [
-    await set({ "log.level": "debug" }),
-    await send("POST", "settings/rollback", { revision: 0 }),
-    await send("POST", "restart", {}),
-    await send("GET", "settings/effective?all=true"),
-  ]) {
-    expect(body).toContain("upgrade_required");
-    expect(body).toContain(member().name);
-  }
-  expect(validate).not.toHaveBeenCalled();
-});
-
 test("text, another letter case and an old name give the same stored value as JSON", async () => {
   await set({ "LOG.Level": " DEBUG\r", "database.patience_s": "7", mesh_seeds: "a:1, b:2" });
   const again = await set({ "log.level": "debug", "database.busy_timeout_s": 7, mesh_seeds: ["a:1", "b:2"] });

@@ -603,7 +603,7 @@ describe("managed databases", () => {
 });
 
 test("a reinstall on a host that would erase all disks needs force", async () => {
-  await submit({ type: "member.update", peer: SELF_PEER, software_version: "0.3.0" });
+  await submit({ type: "member.update", peer: SELF_PEER });
   expect((await call("POST /2/instances/web/reinstall")).statusCode).toBe(409);
   expect((await call("POST /2/instances/web/reinstall?force=1")).statusCode).toBe(200);
 });

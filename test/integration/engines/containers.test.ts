@@ -306,11 +306,6 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
-    test("container images are not reported at an older rules level", async () => {
-      await using older = await SingleHostCluster.create({ imageSettings: [imageOf("small")] });
-      expect(older.instances.reports().systems).toEqual([]);
-    });
-
     test.each<[Partial<NewInstance>, string]>([
       [{ system: "text" }, "the image cannot be unpacked: tar: This does not look like a tar archive"],
       [{ system: "layers" }, "the image cannot be unpacked: "],

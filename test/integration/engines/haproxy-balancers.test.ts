@@ -82,7 +82,7 @@ beforeEach(async () => {
   host.report = undefined;
   log = new RecordingLog();
   membership = new FakeMembership(SELF);
-  const member = makeMember(1, { peer: SELF, addr: "127.0.0.1", software_version: "0.2.0" });
+  const member = makeMember(1, { peer: SELF, addr: "127.0.0.1" });
   await submit(makeCluster(member), { type: "level.raise", to: 2 });
   [held, unhealthy] = [[], new Set()];
   servers = [0, 1, 2].map((n) =>

@@ -239,10 +239,7 @@ test("an instance is stopped for export, and the export is imported as a new ins
     params: { HOST: "b" },
   });
   const from = { peer: SELF, name: "web1.example.com" };
-  await host.registry.submit(
-    { type: "member.update", peer: SELF, software_version: "0.4.0" },
-    { by: "test" },
-  );
+  await host.registry.submit({ type: "member.update", peer: SELF }, { by: "test" });
   // A failed import leaves the instance name available.
   const failing = importInstance(clusterView(), { ...spec, uuid: "i-3" }, { ...from, name: "missing" });
   expect(await order(failing)).toMatchObject({ status: "error" });

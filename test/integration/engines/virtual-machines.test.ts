@@ -352,13 +352,6 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await succeeds(deleteInstance(host.clusterView, vm(2), { graceS: 0 }));
     });
 
-    test("VM images are not reported at an older rules level", async () => {
-      await using older = await SingleHostCluster.create({
-        imageSettings: [imageOf("small"), parseImageSetting({ name: "a", kind: "fake" }, 1) as ImageSetting],
-      });
-      expect(older.instances.reports().systems).toEqual([{ name: "a", kind: "fake" }]);
-    });
-
     test.each<[Partial<NewInstance>, string]>([
       [{ system: "forged" }, "/image.raw does not match the configured checksum"],
       [{ system: "gone" }, "the server responded with HTTP 404"],

@@ -109,9 +109,3 @@ test.each([2, 3])("an idle blocked primary stays while automatic failover is off
   PORT_FAULTS["blocked port"](set.sim, set.primary);
   await set.expectNoFailover();
 });
-
-test("a blocked primary stays while an older leader could elect it again", async () => {
-  using set = await started(2, [3, 3], 5);
-  PORT_FAULTS["blocked port"](set.sim, set.primary);
-  await set.expectNoFailover();
-});

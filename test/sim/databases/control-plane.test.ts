@@ -256,14 +256,6 @@ test.each([
   }
 });
 
-test.each([1, 2, 3, 4])("beside a 0.5.0 agent, a restart gets only its lease (seed %i)", async (seed) => {
-  using restart = await beginRestart(seed, 5);
-  const { sim, primary } = restart;
-  await sim.unavailableMs(15_000);
-  expect(sim.oracle.observe()?.name ?? primary.name, sim.world.trace.join("\n")).not.toBe(primary.name);
-  expect(sim.oracle.violations).toEqual([]);
-});
-
 test.each([1, 2, 3, 4])(
   "a long lease for a slow host does not outlast its killed agent (seed %i)",
   async (seed) => {

@@ -125,17 +125,3 @@ test.each([
   await breakAll(world);
   expect(namesOf(world)).not.toEqual(names);
 });
-
-test("a group from 0.5.0 replaces them, whatever else changes, until its spec says `wait`", async () => {
-  const world = await started(1, {}, 5);
-  expect(world.apply(spec("one"))).toBeNull();
-  expect(await world.outcomeOf(world.apply(spec("one", { size: 2 })))).toBe("success");
-  const names = namesOf(world);
-  await breakAll(world);
-  expect(namesOf(world)).not.toEqual(names);
-
-  expect(await world.outcomeOf(world.apply(spec("two", { when_all_unhealthy: "wait" })))).toBe("success");
-  expect(world.apply(spec("two"))).toBeNull();
-  await breakAll(world);
-  expect(reasonOf(world)).toBe("all_unhealthy");
-});

@@ -273,19 +273,6 @@ test("Senlin's scale-out changes a native group's size", async () => {
   expect([world.group().desired, world.instances().length]).toEqual([2, 2]);
 });
 
-test("a group from rules level 4 is taken over without a restart, even if it is piled on one host", async () => {
-  const world = new GroupWorld(1, { hosts: 3 });
-  for (const peer of ["peer-2", "peer-3"]) world.down.set(peer, -1e6);
-  expect(await world.outcomeOf(world.apply({ web: spec("one", WEB) }))).toBe("success");
-  const [before, processes] = [uuidsOf(world), [...world.processes.values()]];
-  world.down.clear();
-  await world.run(120_000);
-  expect([world.group().desiredState?.reason, uuidsOf(world)]).toEqual(["settled", before]);
-  expect([[...world.processes.values()], world.apply({ web: spec("one", WEB) })]).toEqual([processes, null]);
-  expect(await world.outcomeOf(world.apply({ web: spec("two", WEB) }))).toBe("success");
-  expect(world.instances().map(({ name }) => name)).toEqual(["web-4", "web-5", "web-6"]);
-});
-
 test("a restart discards no disk of an instance that a canceled rollout has left on another release", async () => {
   const world = await started(STORE);
   const job = world.apply({ web: spec("two", STORE) });

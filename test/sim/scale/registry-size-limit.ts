@@ -18,7 +18,7 @@ export const registrySize: LimitCase = async () => {
   const [host] = cluster.hosts as [Host];
   const nodeCount = () => host.replica.state.nodes.size;
   const write = async (command: Command) => expect((await cluster.write(host, command)).result.ok).toBe(true);
-  await write({ type: "member.update", peer: host.peer, software_version: "0.2.0" });
+  await write({ type: "member.update", peer: host.peer });
   await cluster.write(host, { type: "level.raise", to: 2 });
   await cluster.createZone(host, "zone");
   return {

@@ -196,7 +196,7 @@ describe("a cluster that is recovered from an earlier copy", () => {
     const copy = cloneState(world.state);
     await world.run(10 * MINUTE);
     const recovery = {
-      member: makeMember(isRehearsal ? 9 : 1, { software_version: "0.6.0" }),
+      member: makeMember(isRehearsal ? 9 : 1),
       uid: 1,
       at: epochMs(world.nowMs),
       incarnation: 2,

@@ -45,7 +45,7 @@ export function addShardedCluster(api: FakeApi): void {
   const member = members.get(SELF_PEER) as Member;
   const uuids = ["n1", "n2", "n3", "r"];
   const engines = uuids.map((uuid) => ({ uuid, name: uuid, engine: "tarantool" }) as const);
-  members.set(SELF_PEER, { ...member, software_version: "0.5.0", engines });
+  members.set(SELF_PEER, { ...member, engines });
   for (const n of [1, 2, 3]) {
     const set: ReplicaSet = {
       uuid: `s${n}`,

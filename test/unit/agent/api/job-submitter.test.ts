@@ -31,7 +31,7 @@ beforeEach(async () => {
     commands: commandsOver(registry),
   });
   jobs.start();
-  await registry.submit(makeCluster(makeMember(1, { software_version: "0.2.0" })), { by: "agent" });
+  await registry.submit(makeCluster(makeMember(1)), { by: "agent" });
 });
 afterEach(() => jobs[Symbol.dispose]());
 

@@ -24,7 +24,7 @@ async function setUpCluster() {
   const membership = new FakeMembership("peer-1");
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
     registry.submit(command, { by: "agent" });
-  const member = (n: number) => makeMember(n, { software_version: "0.2.0" });
+  const member = (n: number) => makeMember(n);
   await submit(makeCluster(member(1)));
   for (let n = 2; n <= HOSTS; n += 1) await submit({ type: "member.add", member: member(n) });
   const reportServices = (n: number, services: readonly ServiceReport[]): void =>

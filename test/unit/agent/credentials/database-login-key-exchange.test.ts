@@ -36,9 +36,9 @@ beforeEach(async () => {
   stack.defer(() => rm(root, { recursive: true }));
   mesh = new FakeMesh({ clock });
   registry = new LocalRegistry();
-  await registry.submit(makeCluster(makeMember(1, { software_version: "0.2.0" })), BY);
+  await registry.submit(makeCluster(makeMember(1)), BY);
   for (const n of [2, 3]) {
-    const member = makeMember(n, { software_version: "0.2.0" });
+    const member = makeMember(n);
     await registry.submit({ type: "member.add", member }, BY);
     await registry.submit({ type: "member.activate", peer: `peer-${n}` }, BY);
   }

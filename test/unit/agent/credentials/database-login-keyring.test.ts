@@ -36,7 +36,7 @@ beforeEach(async () => {
     exchange: { isLost: (id) => id === "lost", requestKey: (id) => requestedKeys.push(id) },
     clock,
   });
-  await registry.submit(makeCluster(makeMember(1, { software_version: "0.2.0" })), BY);
+  await registry.submit(makeCluster(makeMember(1)), BY);
   await registry.submit({ type: "zone.create", name: "zone" }, BY);
 });
 
@@ -105,19 +105,13 @@ describe("a command with logins", () => {
     await submitted;
     expect(registry.state.nodes.size).toBe(0);
   });
-
-  test("stays unencrypted while a member runs an older version", async () => {
-    await registry.submit({ type: "member.add", member: makeMember(2) }, BY);
-    await logins.submit(REGISTER, BY);
-    expect(node().user).toBe(LOGINS.user);
-  });
 });
 
 test("an idempotent retry returns the original result across encryption key changes", async () => {
   await registry.submit({ type: "member.add", member: makeMember(2) }, BY);
   const once = { ...BY, key: "k" };
   const first = await logins.submit(REGISTER, once);
-  await registry.submit({ type: "member.update", peer: "peer-2", software_version: "0.2.0" }, BY);
+  await registry.submit({ type: "member.update", peer: "peer-2" }, BY);
   await raiseLevel();
   await activateKey();
   expect(await logins.submit(REGISTER, once)).toEqual(first);

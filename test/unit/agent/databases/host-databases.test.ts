@@ -103,7 +103,7 @@ test.each(["a change", "a snapshot"])(
     const [cache, queue] = databases.declared;
     await databases.start();
     const inherited = databases.hasInherited;
-    const member = makeMember(9, { software_version: "0.2.0" });
+    const member = makeMember(9);
     await registry.submit({ type: "member.add", member }, { by: "agent" });
     expect(databases.declared).toEqual([cache, queue]);
     const known = { uuid: "from-before", name: "cache", engine: "tarantool" } as const;

@@ -53,7 +53,7 @@ async function startReconciler({
   const submit = async (command: Command): Promise<void> => {
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
   };
-  await submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.3.0" })));
+  await submit(makeCluster(makeMember(1, { peer: SELF })));
   const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake", ...fields });
   await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
   const driver = new FakeDriver(runs);

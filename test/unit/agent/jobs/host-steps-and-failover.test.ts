@@ -28,7 +28,7 @@ class Workers {
     const workers = new Workers(replicas);
     for (const { peer } of replicas.hosts) {
       const host = leaderOf(replicas);
-      await replicas.write(host, { type: "member.update", peer, software_version: "0.2.0" });
+      await replicas.write(host, { type: "member.update", peer });
     }
     await replicas.clock.until(
       () => replicas.hosts.every(({ replica }) => replica.state.level === 2),

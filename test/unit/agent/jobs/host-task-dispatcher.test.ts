@@ -16,7 +16,7 @@ let tasks: HostTasks;
 beforeEach(async () => {
   registry = new LocalRegistry();
   work = new FakeWork();
-  const cluster = makeCluster(makeMember(1, { peer: SELF, software_version: "0.2.0" }));
+  const cluster = makeCluster(makeMember(1, { peer: SELF }));
   await registry.submit(cluster, { by: "agent" });
   const deps = { registry, clock: new SystemClock(), log: new RecordingLog() };
   tasks = new HostTasks(deps, { self: SELF, handlers: [work] });

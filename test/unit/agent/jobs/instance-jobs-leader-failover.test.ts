@@ -68,7 +68,7 @@ class InstanceCluster {
   static async form(): Promise<InstanceCluster> {
     const replicas = await RegistryCluster.form(3);
     for (const { peer } of replicas.hosts)
-      await replicas.write(leaderOf(replicas), { type: "member.update", peer, software_version: "0.2.0" });
+      await replicas.write(leaderOf(replicas), { type: "member.update", peer });
     await replicas.clock.until(
       () => replicas.hosts.every(({ replica }) => replica.state.level === 2),
       60_000,

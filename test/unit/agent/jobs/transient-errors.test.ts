@@ -22,7 +22,7 @@ const ERRORS = {
 /** Runs a job whose task fails `failures` times. Returns the job, and how often the task ran. */
 async function run(work: string, error: AppError, failures: number, cancelsAt = Infinity) {
   const [registry, clock] = [new LocalRegistry(), new FakeClock()];
-  await registry.submit(makeCluster(makeMember(1, { peer: SELF, software_version: "0.2.0" })), {
+  await registry.submit(makeCluster(makeMember(1, { peer: SELF })), {
     by: "agent",
   });
   let runs = 0;

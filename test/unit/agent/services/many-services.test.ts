@@ -46,7 +46,7 @@ async function createCluster() {
   const registry = new LocalRegistry();
   const mesh = new FakeMesh({ clock });
   const prng = new Prng(1);
-  const members = Array.from({ length: HOSTS }, (_, n) => makeMember(n + 1, { software_version: "0.2.0" }));
+  const members = Array.from({ length: HOSTS }, (_, n) => makeMember(n + 1));
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
     registry.submit(command, { by: "agent" });
   const [first, ...others] = members as [(typeof members)[0]];

@@ -219,7 +219,7 @@ test("service changes in a snapshot take effect immediately", async () => {
   const services = await start(new SystemClock(), [web]);
   expect(reportOf(services, "muster-agent")).toMatchObject({ cluster: null });
   registry.applyAsSnapshot(
-    makeCluster(makeMember(1, { software_version: "0.2.0" })),
+    makeCluster(makeMember(1)),
     { type: "level.raise", to: 2 },
     { type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] },
   );
@@ -247,7 +247,7 @@ test("runs disable and enable hooks once per change, also across restarts", asyn
     textOf(join(dir, "services.json")).includes(`"disabled":{"web":${disabled}}`) ? textOf(path) : "";
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
     registry.submit(command, { by: "agent" });
-  await submit(makeCluster(makeMember(1, { software_version: "0.2.0" })));
+  await submit(makeCluster(makeMember(1)));
   await submit({ type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] });
   const first = await start(new SystemClock(), [web]);
   await submit({ type: "servicecluster.disable", id: 1, reason: "repair; echo" });
@@ -274,7 +274,7 @@ test("runs the hook for the current state after a crash during a hook", async ()
   };
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
     registry.submit(command, { by: "agent" });
-  await submit(makeCluster(makeMember(1, { software_version: "0.2.0" })));
+  await submit(makeCluster(makeMember(1)));
   await submit({ type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] });
   const first = await start(new SystemClock(), [web]);
   await submit({ type: "servicecluster.disable", id: 1, reason: null });

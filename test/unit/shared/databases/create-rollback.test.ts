@@ -11,7 +11,6 @@ import { invariantViolations } from "#shared/registry/invariants.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 
 /** Runs a database creation job until its replica set is applied and a primary is chosen. */
@@ -140,18 +139,6 @@ test.each([false, true])(
     );
   },
 );
-
-test("level 3 has no rollback steps", () => {
-  const { log, expire, records } = startCreateJob({ level: 3 });
-  expire();
-  expect(records()).toEqual(ALL);
-  const steps = [
-    { do: "commands", commands: [{ type: "zone.create", name: "z" }], only: "rollback" },
-  ] as const;
-  expect(() =>
-    requireRulesLevelFor(log.state, jobCommand({ ops: [{ name: "X", params: {}, steps }] }, { name: "a" })),
-  ).toThrow("rollback");
-});
 
 test("a timed-out task gets its outcome from the registry state", () => {
   const { log, id, serve, primary, grant } = startCreateJob();

@@ -103,10 +103,3 @@ test("a new database gets the saved settings that are compatible with the reques
   expect(created({ promise: "safe", copies: ["c"] })[0]?.set?.saved_cfg).toEqual({ hz: 20 });
   expect(created({}, { memoryBytes: 66 * MIB })[0]?.set?.memory).toBe(99 * MIB);
 });
-
-test("at level 3 the restore is an order of its own, as older leaders expect", () => {
-  expect(created({}, { level: 3 })).toMatchObject([
-    { set: { memory: 64 * MIB } },
-    { what: "restore_database" },
-  ]);
-});

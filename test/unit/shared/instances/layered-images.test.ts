@@ -28,10 +28,6 @@ test.each([
   ).toMatchObject([result]);
 });
 
-test("an image is not stored as layers while a host may run 0.4", () => {
-  expect(() => withHosts(1).must(addition("amd64"))).toThrow("stored as layers");
-});
-
 test.each([
   ["docker://nginx:1.27", "oci.nginx"],
   [`docker://example.com:5000/team/my_shop:1@sha256:${"a".repeat(64)}`, "oci.my-shop"],

@@ -75,17 +75,6 @@ test("at most one host resumes the migrated VM, for any command sequence (seeds 
   expect([...ends].toSorted(), "each of them has, and none").toEqual(["", "0", "1"]);
 });
 
-test("rejects VMs until the rules level supports them", () => {
-  const log = withHosts(1);
-  const create = {
-    type: "instance.create",
-    ...makeInstanceSpec(1, { kind: "vm" }),
-    nics: [],
-    host: FROM,
-  } satisfies Command;
-  expect(log.apply(create).result?.ok).toBe(false);
-});
-
 test("the status stays running between the migration's commit and the hosts' reports", () => {
   const { log, now, index } = startMigration();
   const reporting = (state: "up" | "starting") =>

@@ -6,7 +6,7 @@ import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log
 
 test("lists active and recently finished jobs; older ones remain accessible by id", () => {
   const log = new RegistryLog();
-  log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
+  log.must(makeCluster(makeMember(1)));
   const tasks = [{ peer: "peer-1", params: {} }];
   const long = { do: "hosts" as const, work: "make", timeout_ms: 1, tasks };
   for (const steps of [[long], ...Array.from({ length: 600 }, () => [])])

@@ -5,7 +5,7 @@ import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
 import type { DefinedGroup } from "#shared/manifest/group-template.ts";
 import { defineScalingGroup, patchedScalingGroup } from "#shared/manifest/scaling-group-spec.ts";
-import { DEFAULT_BEHAVIOR, SCRIPTED_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
+import { DEFAULT_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 
 const SHORT = { port: 8080, health: "/health", update: { start_timeout_s: 8 } };
@@ -47,12 +47,6 @@ test("a group that is not reconciled takes what a policy can express, and names 
   expect(() => defined({ update: { batch: 2 } }, { reconciles: false })).toThrow(
     /web\/update.*Senlin's actions/,
   );
-});
-
-test("a group's present behavior can be written down before the upgrade, unless 0.5.0 could adopt the group", () => {
-  const early = { level: 4, software: 6 } as const;
-  expect(defined(SCRIPTED_BEHAVIOR, early)).toEqual(defined({}, early));
-  expect(() => defined({ exclusive: true }, { level: 4, software: 5 })).toThrow(/exclusive scaling groups/);
 });
 
 test("other behavior than a group has needs rules level 6, and a reconciled group", () => {

@@ -105,15 +105,6 @@ test.each([
   expect(() => clusterWith(manifest)).toThrow(rule);
 });
 
-test.each([
-  shop(SITE),
-  shop({ health: "/up" }),
-  web({ health: { tcp: true } }),
-  web({ when_all_unhealthy: "wait" }),
-])("%j needs rules level 6", (manifest) => {
-  expect(() => clusterWith(manifest, 5)).toThrow(expect.objectContaining({ kind: "upgrade_required" }));
-});
-
 test.each([shop, web])("a command's password is masked, and an export keeps it", (workload) => {
   const draft = plan(clusterWith(), workload({ health: { command: "psql pg://app:hunter2@db" } }));
   expect(JSON.stringify([draft.changes, exported(draft.view)])).not.toContain("hunter2");

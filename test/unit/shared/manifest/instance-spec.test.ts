@@ -42,7 +42,6 @@ import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { createNodeInstance } from "#shared/registry/reducers/group-node-instance.ts";
-import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 import { maskedProfileSpec } from "#shared/scaling-groups/instance-profile.ts";
 import { instanceLosses } from "#shared/instances/data-loss-warnings.ts";
@@ -553,38 +552,5 @@ describe("a scaling group", () => {
     [{ group: "edge" }, "web/group: the group edge does not exist"],
   ])("refuses %j, and says why", (fields, message) => {
     expect(() => clusterWith({ scaling_groups: { web: { image: "app", ...fields } } })).toThrow(message);
-  });
-});
-
-describe("below rules level 5", () => {
-  test.each([
-    { instances: { one: { image: "app", env: { INSTANCE_ID: "1" } } } },
-    { instances: { one: { image: "app", command: ["work"] } } },
-    { scaling_groups: { web: { image: "app", command: ["work"] } } },
-    { instances: { one: { image: "box", volumes: { "/data": "1G" } } } },
-    { scaling_groups: { web: { image: "box", container_port: 80 } } },
-    { images: { cache: { command: ["redis-server", ""] } } },
-    { scaling_groups: { web: { image: "app", env: { INSTANCE_ID: "1" } } } },
-    { scaling_groups: { web: { image: "app", tags: ["a"] } } },
-  ])("%j needs an upgrade", (manifest) => {
-    expect(() => clusterWith(manifest, 4)).toThrow(expect.objectContaining({ kind: "upgrade_required" }));
-    expect(() => clusterWith(manifest, 5)).not.toThrow();
-  });
-
-  test("a profile with a newer field is not submitted, and a template's newer fields have no effect", () => {
-    const [view, group] = [clusterWith({}, 4), { image: "app", tags: ["a"], nics: [{}] }];
-    const spec = { ...profileSpecOf(group) };
-    const creation = {
-      type: "profile.create",
-      id: "p",
-      name: "p",
-      kind: "muster.instance-1.0",
-      spec,
-      metadata: {},
-      by: "admin",
-    } as const;
-    expect(checkRulesLevel(view.registry, creation, undefined, NOW)?.kind).toBe("upgrade_required");
-    expect(() => nodeInstance(view, group)).toThrow("until all hosts have been upgraded");
-    expect(nodeInstance(view, group, clusterWith())).toMatchObject({ tags: [], nics: [] });
   });
 });

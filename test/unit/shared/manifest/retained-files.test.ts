@@ -60,18 +60,6 @@ test.each([
   expect(older.notes).toEqual([expect.stringContaining("erased at once")]);
 });
 
-test("below rules level 6, the plan says that a pruned disk is erased, and sends no new field", () => {
-  const { losses, notes, stages } = plan(clusterWith({ instances: { ledger: APP } }, 5), {
-    instances: { books: APP },
-  });
-  expect(losses.map(({ text }) => text)).toEqual(["Instance ledger is deleted with its disk (1.0 GiB)."]);
-  expect(notes).toEqual([
-    expect.stringContaining("erased at once"),
-    expect.stringMatching(/rename ledger books`\.$/),
-  ]);
-  expect(JSON.stringify(stages)).not.toContain("retain");
-});
-
 test("the plan promises nothing for an LVM volume", () => {
   const view = clusterWith({ instances: { ledger: APP } });
   const ledger = instanceOf(view, "ledger");

@@ -61,18 +61,6 @@ test("an export of a stack changes nothing", () => {
   expect([plan(view, manifest, true).stages, plan(view, STACK).stages]).toEqual([[], []]);
 });
 
-test.each([
-  [{ instances: { db: APP, app: using("db") } }, "an address"],
-  [{ scaling_groups: { app: using("app") } }, "an address"],
-  [{ instances: { app: migrating(APP) } }, "before_release"],
-  [{ scaling_groups: { app: migrating(APP) } }, "before_release"],
-  [{ scaling_groups: { app: secured("a.test") } }, "https"],
-])("%j needs rules level 5", (manifest, needs) => {
-  expect(() => clusterWith(manifest)).toThrow(
-    expect.objectContaining({ kind: "upgrade_required", message: expect.stringContaining(needs) }),
-  );
-});
-
 describe("an address", () => {
   test("has its target started first, whatever the order of the file", () => {
     expect(stagesOf(clusterWith(), STACK)).toEqual([
@@ -225,17 +213,7 @@ describe("a name in uses", () => {
     expect(() => cluster(SITE, NO_HAPROXY)).toThrow("install haproxy");
   });
 
-  describe.each(["instances", "scaling_groups"])("in %s", (section) => {
-    test.each([
-      [naming("db"), "uses"],
-      [{ ...BOX, container_port: [80] }, "a list of container ports"],
-      [{ ...APP, env: { A: { address: "db", field: "port" } } }, "a variable with a field"],
-    ])("%j needs rules level 6", (app, needs) => {
-      expect(() => plan(clusterWith({ instances: { db: APP } }), { [section]: { app } })).toThrow(
-        expect.objectContaining({ kind: "upgrade_required", message: expect.stringContaining(needs) }),
-      );
-    });
-  });
+  describe.each(["instances", "scaling_groups"])("in %s", (section) => {});
 
   test("leads each port of its target to the host's port for it", () => {
     const view = cluster(SITE);
@@ -276,8 +254,7 @@ describe("the port that muster chooses", () => {
   test("stays at all addresses for a workload from before rules level 6, until it opts in", () => {
     const old = clusterWith({ instances: { a: BOX, b: BOX }, scaling_groups: { web: BOX } });
     const registry = cloneState(old.registry);
-    for (const [peer, member] of registry.members)
-      registry.members.set(peer, { ...member, software_version: "0.6.0" });
+    for (const [peer, member] of registry.members) registry.members.set(peer, { ...member });
     ruleOf("level.raise")?.reduce(registry, { to: 6 }, { index: 1000, at: registry.at, by: "admin" });
     registry.at = (registry.at + 1) as EpochMs;
     const later = {

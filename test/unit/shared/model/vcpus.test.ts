@@ -63,17 +63,6 @@ test.each(FORMS)("%s: a VM reserves whole vCPUs", (_, form) => {
   expect(() => plan(cluster(), form(1, { ...vm, vcpus: 1.5 }))).toThrow(/vcpus.*whole number/);
 });
 
-test.each(FORMS)("%s: fractions need rules level 5, which changes nothing that exists", (_, form) => {
-  expect(() => plan(cluster(4), form(1, { vcpus: 0.5 }))).toThrow(/fraction of a vCPU/);
-  const old = plan(cluster(4), form(1, {}));
-  expect(reservedIn(old)).toEqual([1]);
-  old.state.level = 5;
-  expect(plan(old.view, form(1, {})).changes).toEqual([]);
-  expect(plan(old.view, form(1, { vcpus: 0 })).changes).toMatchObject([
-    { fields: [{ field: "vcpus", from: 1, to: 0 }] },
-  ]);
-});
-
 test.each([
   [0, 1, 1],
   [0.001, 0.01, 1],

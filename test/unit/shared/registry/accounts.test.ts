@@ -149,12 +149,6 @@ describe("a write by a logged-in user", () => {
     expect(log.state.zones.size).toBe(1);
   });
 
-  test.each(REVOCATIONS)("is accepted at level 1, as in 0.1.0, after the user was %s", (_what, end) => {
-    const { log, asked: caller } = withVera(1);
-    log.must(end);
-    expect(log.apply(zone("after"), caller).result).toMatchObject({ ok: true });
-  });
-
   test("is rejected if the user was recreated under the same name", () => {
     const { log, asked: caller } = withVera(2);
     log.must({ type: "user.delete", name: VERA });
@@ -322,7 +316,7 @@ describe("login tokens", () => {
   });
   const clusterAtLevel3 = (): RegistryLog => {
     const log = cluster();
-    log.must({ type: "member.update", peer: "peer-1", software_version: "0.3.0" });
+    log.must({ type: "member.update", peer: "peer-1" });
     return log;
   };
 
@@ -379,7 +373,7 @@ describe("changes made with a stolen password", () => {
 
   beforeEach(() => {
     log = cluster();
-    log.must({ type: "member.update", peer: "peer-1", software_version: "0.3.0" });
+    log.must({ type: "member.update", peer: "peer-1" });
     applyAs(ADMIN, 1000, user(ANN));
     applyAs(ADMIN, 1000, user("bob"));
     applyAs(ADMIN, 1000, user("vera", "viewer"));
@@ -391,7 +385,7 @@ describe("changes made with a stolen password", () => {
     applyAs("x", 6200, { type: "user.update", name: "vera", role: "admin" });
     applyAs("vera", 6300, receiver(2, "vera"));
     applyAs("y", 6400, joinToken("t", "y"));
-    applyAs("y", 6400, { type: "member.add", member: makeMember(2, { software_version: "0.3.0" }) });
+    applyAs("y", 6400, { type: "member.add", member: makeMember(2) });
     applyAs("honest", 6500, user("of the honest one"));
     applyAs("honest", 6500, receiver(3, "honest"));
   });

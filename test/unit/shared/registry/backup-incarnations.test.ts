@@ -36,7 +36,7 @@ function recovered(
   from: RegistryState,
   day: number,
   lineage: string,
-  member = { ...makeMember(7), name: HOST, software_version: "0.6.0" },
+  member = { ...makeMember(7), name: HOST },
 ) {
   const incarnation = (from.cluster?.incarnation ?? 0) + 1;
   return recoverState(from, { member, uid: 1, at: timeOf(day), incarnation, lineage });

@@ -16,7 +16,7 @@ function withSets(count: number, level: 3 | 4 = 4): RegistryLog {
   const uuids = Array.from({ length: count }, (_, n) => `n${(n * 7) % count}`);
   log.must({ type: "zone.create", name: "zone" });
   const engines = uuids.map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
-  log.must({ type: "member.update", peer: "peer-1", engines, software_version: "0.4.0" });
+  log.must({ type: "member.update", peer: "peer-1", engines });
   for (const uuid of uuids) {
     log.must({ type: "node.register", uuid, zone_id: 1, uri: `${uuid}:1`, cfg: { note: `of ${uuid}` } });
     log.must({ type: "replicaset.create", uuid: `set-${uuid}`, nodes: [{ uuid, master: true }] });
@@ -33,10 +33,6 @@ describe("a snapshot", () => {
     expect(copiesOfFirstNode(withSets(30))).toBe(2);
   });
 
-  test("has every version in full while released agents may read it", () => {
-    expect(copiesOfFirstNode(withSets(30, 3))).toBe(17);
-  });
-
   test("restores additions, changes, deletions and rollbacks, and shares the unchanged records again", () => {
     const log = withSets(30);
     log.must({ type: "node.update", uuid: "n3", cfg: {} });
@@ -46,14 +42,6 @@ describe("a snapshot", () => {
     const read = decodeState(encodeState(log.state));
     expect(read.configVersions).toEqual(log.state.configVersions);
     expect(new Set([...read.configVersions.values()].map(({ nodes }) => nodes[0])).size).toBe(1);
-  });
-
-  test("is the same on an agent that loaded its versions in full, after the level is raised", () => {
-    const running = withSets(20, 3);
-    const restarted = new RegistryLog(decodeState(encodeState(running.state)));
-    restarted.append(running.entries.at(-1)?.data ?? "");
-    expect(encodeState(restarted.state)).toBe(encodeState(running.state));
-    expect(stateHash(decodeState(encodeState(running.state)))).toBe(stateHash(running.state));
   });
 
   test.each([

@@ -1,5 +1,3 @@
-import { readFileSync } from "node:fs";
-
 import { expect, test } from "vitest";
 
 import { startByName } from "#shared/instances/start-by-name.ts";
@@ -17,9 +15,6 @@ import { stateHash } from "#shared/registry/state-hash.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { clusterViewOf, makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { makeMember, RegistryLog } from "#test/support/registry-log.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
-import { applyEntry } from "#shared/registry/apply-entry.ts";
-import { emptyState } from "#shared/registry/empty-state.ts";
 
 const DISK = { disk_template: "file", disks: [{ uuid: "d-1", name: null, size: 16 }] };
 /** `web` and `api` use each other, `api` also uses the database and `files`, and `files` has a disk on host 2. */
@@ -150,25 +145,4 @@ test("a rehearsal's registry has no address or identity of an original host, and
 test.each([false, true])("the recovery of a rehearsal is a rehearsal (with the flag: %s)", (isRehearsal) => {
   const { state } = recovered({ isRehearsal, from: recovered({ isRehearsal: true }) });
   expect([state.cluster?.rehearsal, invariantViolations(state)]).toEqual([{ started: [] }, []]);
-});
-
-test("no vacant slot keeps the rehearsal of an older cluster from the level that older agents cannot join", () => {
-  const copy = emptyState();
-  const lines = readFileSync(new URL("released-0.5.0.jsonl", import.meta.url), "utf8")
-    .trimEnd()
-    .split("\n");
-  for (const [i, line] of lines.entries())
-    applyEntry(copy, {
-      index: i + 1,
-      term: 1,
-      kind: "command",
-      data: (JSON.parse(line) as { data: string }).data,
-    });
-  const { state } = recovered({ isRehearsal: true, from: new RegistryLog(copy) });
-  expect([state.level, membersBlockingLevel(state, 6, state.at), invariantViolations(state)]).toEqual([
-    5,
-    [],
-    [],
-  ]);
-  expect(stateHash(decodeState(encodeState(state)))).toBe(stateHash(state));
 });

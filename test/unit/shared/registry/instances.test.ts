@@ -137,7 +137,7 @@ test("tags and metadata survive a snapshot round trip", () => {
 test("cluster recovery leaves instances unassigned and unreleased in a new term", () => {
   const log = running();
   const state = recoverState(log.state, {
-    member: makeMember(2, { software_version: "0.2.0" }),
+    member: makeMember(2),
     uid: null,
     at: epochMs(1),
     incarnation: 2,

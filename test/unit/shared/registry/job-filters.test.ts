@@ -11,7 +11,7 @@ let log: RegistryLog;
 
 beforeEach(() => {
   log = new RegistryLog();
-  log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
+  log.must(makeCluster(makeMember(1)));
 });
 
 type Filter = CommandOf<"job_filter.set">;

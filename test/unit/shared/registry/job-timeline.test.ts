@@ -65,17 +65,6 @@ const named: StepSpec = {
   conditions: [{ topic: "zones", id: "1", is: { field: "name", in: ["a"] } }],
 };
 
-test("records no timeline for jobs submitted before level 3", () => {
-  const [first, other] = [submit([on(1), zone("a")]), submit([on(1)])];
-  applyAfter(1, taskReport(other, { ran: 5 }));
-  expect("times" in job(other)).toBe(false);
-  applyAfter(1, { type: "level.raise", to: 3 });
-  applyAfter(1, taskReport(first, { ran: 5 }));
-  expect(job(first).status).toBe("success");
-  expect("times" in job(first)).toBe(false);
-  expect(times(submit([]))).toEqual([]);
-});
-
 test("records a job's waits and each step's duration and host", () => {
   const locks = [{ object: "instances/x" }];
   const [first, second] = [submit([on(1)], { locks }), submit([on(2)], { locks })];

@@ -16,8 +16,8 @@ let log: RegistryLog;
 
 beforeEach(() => {
   log = new RegistryLog();
-  log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
-  log.must({ type: "member.add", member: makeMember(2, { software_version: "0.2.0" }) });
+  log.must(makeCluster(makeMember(1)));
+  log.must({ type: "member.add", member: makeMember(2) });
 });
 
 type Spec = Omit<JobSpec, "ops"> & { readonly steps?: readonly StepSpec[]; readonly ops?: JobSpec["ops"] };

@@ -69,7 +69,7 @@ test("a replaced host's logins carry over and record the node they were encrypte
     sealed_user: encrypted("x"),
   });
   log.must({ type: "member.set_failed", peer: "peer-2", failed: true });
-  const member = makeMember(7, { software_version: "0.2.0" });
+  const member = makeMember(7);
   log.must({ type: "member.add", member, want_uid: 2 });
   expect(log.state.nodes.get("uuid-7")?.user).toEqual({ ...encrypted("x"), node: "uuid-2" });
 });

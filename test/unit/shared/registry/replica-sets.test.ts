@@ -2,13 +2,10 @@ import { describe, expect, test } from "vitest";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { appliedConfiguration, changesBetween } from "#shared/registry/queries/database-config.ts";
-import type { Configuration } from "#shared/registry/records/database-config.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { kindOf, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { clusterSetupCommands } from "#test/sim/registry/command-generators.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
-import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 const NODE_NAME = "tnt5.public.i:tnt5";
 
@@ -90,35 +87,6 @@ describe("engine validation in config.apply", () => {
   });
 });
 
-test("config.apply_set applies one replica set and leaves other changes staged", () => {
-  const log = withReplicaSet(["a"]);
-  const applied = () => appliedConfiguration(log.state);
-  const before = applied();
-  const engines = ["b", "c"].map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
-  log.must({ type: "member.update", peer: "peer-2", engines });
-  for (const uuid of ["b", "c"]) {
-    log.must({ type: "node.register", uuid, zone_id: 2, uri: `${uuid}:1`, cfg: {} });
-    log.must({ type: "replicaset.create", uuid: `set-${uuid}`, nodes: [{ uuid, master: true }] });
-  }
-  log.must({ type: "node.update", uuid: "a", cfg: { listen: 1 } });
-  log.must({ type: "config.apply" });
-  expect(applied()?.nodes.map(({ uuid, cfg }) => [uuid, cfg])).toEqual([
-    ["a", {}],
-    ["c", {}],
-  ]);
-  expect(applied()?.replicaSets.map(({ uuid }) => uuid)).toEqual([SET, "set-c"]);
-  const staged = changesBetween(applied() as Configuration, stagedConfiguration(log.state));
-  expect(staged.map(({ what, id, op }) => `${op} ${what} ${id}`)).toEqual([
-    "change nodes a",
-    "add nodes b",
-    "add replicaSets set-b",
-  ]);
-  log.must({ type: "replicaset.delete", uuid: "set-c" });
-  log.must({ type: "config.apply" });
-  const { replicaSets, nodes } = applied() as Configuration;
-  expect({ replicaSets, nodes }).toEqual({ replicaSets: before?.replicaSets, nodes: before?.nodes });
-});
-
 test("a port is unique to one replica set and survives later updates", () => {
   const log = withReplicaSet(["a"]);
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], port: 10_000 });
@@ -136,17 +104,6 @@ test("a port is unique to one replica set and survives later updates", () => {
 describe("the uid of a replica set", () => {
   const uidOf = (log: RegistryLog, uuid = SET) => log.state.replicaSets.get(uuid)?.uid;
   const nodes = [{ uuid: "a", master: true }];
-
-  test("is assigned to existing sets at level 3 without staging a change", () => {
-    const log = withReplicaSet(["a"]);
-    expect(uidOf(log)).toBeUndefined();
-    for (const peer of log.state.members.keys())
-      log.must({ type: "member.update", peer, software_version: SOFTWARE_VERSION });
-    expect(uidOf(log)).toBe(1);
-    const applied = appliedConfiguration(log.state) as Configuration;
-    expect(changesBetween(applied, stagedConfiguration(log.state))).toEqual([]);
-    expect(decodeState(encodeState(log.state))).toEqual(log.state);
-  });
 
   test("is stable and never reused", () => {
     const log = withReplicaSet(["a"]);

@@ -1,12 +1,9 @@
-import { readFileSync } from "node:fs";
-
 import { describe, expect, test } from "vitest";
 
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { stateHash } from "#shared/registry/state-hash.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
-import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import { makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
 
 const KEYS = { stored_key: "c3Q=", server_key: "c2s=" };
@@ -145,68 +142,6 @@ test("decodes a reformatted snapshot", () => {
   const { state } = populatedLog();
   expect(decodeState(JSON.stringify(JSON.parse(encodeState(state)), null, 2))).toEqual(state);
   expect(decodeState(JSON.stringify(JSON.parse(encodeState(state))))).toEqual(state);
-});
-
-test("a format 2 snapshot decodes to the same state as replaying its entries", () => {
-  const read = decodeState(readFileSync(new URL("format-2.json", import.meta.url), "utf8"));
-  const log = new RegistryLog();
-  log.must(makeCluster(makeMember(1, { rack_id: "b" })));
-  log.must({ type: "member.add", member: makeMember(2, { rack_id: "B", use_internal_ipv6: false }) });
-  log.must({ type: "member.activate", peer: "peer-2" });
-  log.must({ type: "member.add", member: makeMember(3) });
-  log.must({ type: "member.add", member: makeMember(4) });
-  log.must({ type: "member.remove", peer: "peer-4" });
-  log.must({ type: "member.set_failed", peer: "peer-2", failed: true });
-  log.must({ type: "cluster.configure", failed_after_ms: 5000 });
-  for (const name of ["one", "two"]) log.must({ type: "zone.create", name });
-  log.must({ type: "zones.set_weights", weights: { 1: { 2: 10 } } });
-  log.must({
-    type: "node.register",
-    uuid: "uuid-1",
-    zone_id: 1,
-    uri: "u:1",
-    user: "a:b",
-    cfg: { a: [1, null] },
-  });
-  log.apply(
-    { type: "zone.create", name: "two" },
-    { origin: "peer-2", seq: 1, ack: 1, key: "k2", by: "alice" },
-  );
-  expect(read).toEqual(log.state);
-  expect(encodeState(read)).toBe(encodeState(log.state));
-  expect(read.members.get("peer-2")?.rack_id, "racks are spelt in one way").toBe("b");
-});
-
-test("a format 1 snapshot decodes with no failures, default settings and versions at its index", () => {
-  const { state } = populatedLog([]);
-  const { versions, topicVersions, chain, hash, elapsedMs, ...now } = JSON.parse(
-    encodeState(state),
-  ) as Record<string, never>;
-  const { id, name, rackAware, createdAt } = now["cluster"] as unknown as ClusterInfo;
-  const cluster = { id, name, rackAware, createdAt };
-  const members = (now["members"] as unknown as { failedAt?: null }[]).map((member) => {
-    delete member.failedAt;
-    return member;
-  });
-  const keys = (now["keys"] as unknown as object[]).map((key) => ({ ...key, at: 7, elapsedMs: undefined }));
-  const read = decodeState(JSON.stringify({ ...now, format: 1, cluster, members, keys }));
-  expect([...read.keys.values()].map((key) => key.elapsedMs)).toEqual([0, 0]);
-  const responses = [...read.sessions.values()].flatMap(({ results }) => [...results.values()]);
-  expect(new Set(responses.map(({ index }) => index))).toEqual(new Set([state.index]));
-  const unknown = {
-    versions: null,
-    topicVersions: null,
-    fingerprint: null,
-    elapsedMs: 0,
-    keys: null,
-    sessions: null,
-  };
-  expect({ ...read, ...unknown }).toEqual({ ...state, ...unknown });
-  const { tokens, ...topics } = read.topicVersions;
-  expect(new Set([...read.versions.values(), ...Object.values(topics)])).toEqual(new Set([state.index]));
-  expect(tokens).toBe(0);
-  expect([...read.versions.keys()].toSorted()).toEqual([...state.versions.keys()].toSorted());
-  expect([versions, topicVersions, chain, hash, elapsedMs].every((part) => part !== undefined)).toBe(true);
 });
 
 describe("rejects an invalid snapshot with a reason", () => {

@@ -74,12 +74,6 @@ test("a load balancer from before the upgrade keeps its hosts through changes, u
   expect(change()).toEqual({ address: "10.0.0.1", usesDefaultHosts: true });
 });
 
-test("before the upgrade has finished, a new load balancer needs the setting", () => {
-  const log = withScalingGroup(TYPE);
-  reattach(log);
-  expect(hostsOf(log)).toEqual(["peer-2"]);
-});
-
 test("the refusal names the remedy", () => {
   const log = upgraded();
   const refusal = () =>

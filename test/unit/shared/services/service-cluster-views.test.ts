@@ -24,9 +24,8 @@ function host(services: readonly ServiceReport[], more: Partial<HostView> = {}):
 /** Creates three members that all belong to the service cluster `web`. */
 function withWeb(): RegistryLog {
   const log = new RegistryLog();
-  log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
-  for (const n of [2, 3])
-    log.must({ type: "member.add", member: makeMember(n, { software_version: "0.2.0" }) });
+  log.must(makeCluster(makeMember(1)));
+  for (const n of [2, 3]) log.must({ type: "member.add", member: makeMember(n) });
   log.must({ type: "servicecluster.report", clusters: [{ ...WEB, hosts: [3, 1, 2] }] });
   return log;
 }

@@ -57,7 +57,7 @@ beforeEach(async () => {
     { directory, hostname: "one.example", apiNames: ["api.example"], addresses: () => addresses },
   );
   authority = new ClusterCa({ registry, secrets, renewer, clock, log });
-  await submit(makeCluster(makeMember(1, { software_version: "0.3.0" })));
+  await submit(makeCluster(makeMember(1)));
   await useLoginKey(FIRST_KEY, null);
 });
 afterEach(async () => {
@@ -208,7 +208,7 @@ test(
   "a renewal follows a new login key, issues only after its switch, and retires the former CA",
   SLOW,
   async () => {
-    await submit({ type: "member.update", peer: "peer-1", software_version: "0.6.0" });
+    await submit({ type: "member.update", peer: "peer-1" });
     await renewer.start();
     authority.start();
     await untilServed(1);
@@ -236,7 +236,7 @@ test(
 );
 
 test("an immediate replacement ends the trust in the next and the former CA", async () => {
-  await submit({ type: "member.update", peer: "peer-1", software_version: "0.6.0" });
+  await submit({ type: "member.update", peer: "peer-1" });
   await submit({ type: "authority.set", certificate: "A", key: "a" });
   await submit({ type: "authority.prepare", certificate: "B", key: "b", instead_of: null });
   await submit({ type: "authority.switch", certificate: "B" });

@@ -365,9 +365,7 @@ describe("leadership handover", () => {
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
     for (const { peer } of replicas.hosts)
-      await replicas.wait(
-        leader.replica.submit({ type: "member.update", peer, software_version: "0.2.0" }, { by: "agent" }),
-      );
+      await replicas.wait(leader.replica.submit({ type: "member.update", peer }, { by: "agent" }));
     await replicas.clock.until(() => leader.replica.state.level > 1, 5000);
     const { peer } = leader;
     const flags = { promote: true, leads: false, candidate: true, answers: true };

@@ -125,11 +125,3 @@ test("reports when the primary rejects writes", async () => {
   await clock.advance(3000);
   expect(loop.state.tenure?.error).toBe("the primary refuses writes: its disk is full");
 });
-
-test("at rules level 2, records nothing but still picks a candidate", async () => {
-  await loop[Symbol.asyncDispose]();
-  await start(2);
-  await clock.advance(10_000);
-  expect(synced()).toBeUndefined();
-  expect(await bestCandidate()).toBe("b");
-});

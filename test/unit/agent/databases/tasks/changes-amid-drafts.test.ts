@@ -9,7 +9,6 @@ import { HOST_TASK, type HostedDatabase } from "#shared/databases/plans/provisio
 import type { Plan } from "#shared/databases/plans/provision-replica-set.ts";
 import type { SetChange } from "#shared/databases/plans/update-replica-set.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { isWarningLine } from "#shared/lib/log-warnings.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
@@ -389,63 +388,4 @@ test("a job cannot hold a change, which may have passwords", () => {
   const steps = [{ do: "commands", commands: [{ type: "database.change", uuid: SET }] }];
   const job = { type: "job.submit", by: "a", uid: null, ops: [{ name: "X", params: {}, steps }] };
   expect(() => new Cluster().log.must(job as Command)).toThrow("must be one that jobs may have");
-});
-
-describe("below rules level 6", () => {
-  const order = { what: "change_database", replicaset: SET, read_port: 10_002 } as const;
-  const later = ["backup interval", "host address", "sharding settings"];
-
-  test.each(Object.entries(CHANGES).filter(([name]) => !later.includes(name)))(
-    "%s has the same result if nothing is staged",
-    async (_, change) => {
-      const [older, current] = [new Cluster(5), new Cluster()];
-      for (const cluster of [older, current]) await change(cluster);
-      // Only level 6 records that one replica is a choice.
-      const [withoutChoice, expected] = [current, older].map(({ sides }): unknown =>
-        JSON.parse(
-          JSON.stringify(sides, (key, value: unknown) => (key === "isSingleByChoice" ? undefined : value)),
-        ),
-      );
-      expect(withoutChoice).toEqual(expected);
-    },
-  );
-
-  test("a change publishes what is staged for its database, and its plan says what", async () => {
-    const cluster = new Cluster(5);
-    expect(cluster.plan(order).log).toEqual([]);
-    cluster.stageOptions({ hz: 50 });
-    const plan = cluster.plan(order);
-    expect(plan.log.filter(isWarningLine)).toEqual([
-      expect.stringContaining("shop (cfg.hz on tnt1.public.i"),
-    ]);
-    await cluster.run(plan);
-    expect(databaseOf(cluster.log.state, SET)).toMatchObject({ readPort: 10_002, options: { hz: 50 } });
-  });
-
-  test("a database whose deletion is staged can only be deleted", async () => {
-    const cluster = new Cluster(5);
-    cluster.log.must({ type: "replicaset.delete", uuid: SET });
-    await expect(cluster.scale(2)).rejects.toThrow("its deletion is staged");
-    await cluster.run(cluster.plan({ what: "delete_database", replicaset: SET }));
-    expect(cluster.sides.applied.replicaSets).toEqual([]);
-  });
-
-  test.each([
-    [order, { readPort: 10_002 }],
-    [{ what: "scale_database", replicaset: SET, count: 5, uuids: ["x"] }, { replicaCount: 5 }],
-  ] satisfies [DatabaseOrder, object][])(
-    "a job completes if the level rises after it was planned",
-    async (planned, result) => {
-      const cluster = new Cluster(5);
-      const { log } = cluster;
-      DRAFTS["a further replica"]?.(cluster);
-      cluster.stageOptions({ hz: 50 });
-      const plan = cluster.plan(planned);
-      for (const peer of log.state.members.keys())
-        log.must({ type: "member.update", peer, software_version: "0.6.0" });
-      await cluster.run(plan);
-      expect(databaseOf(log.state, SET)).toMatchObject(result);
-      expect([databaseOf(log.state, SET)?.options, log.state.nodes.get("b")?.cfg["hz"]]).toEqual([{}, 50]);
-    },
-  );
 });

@@ -81,7 +81,7 @@ test("the rules are loaded at the start, and again only when they differ", async
   firewall.changed();
   await clock.advance(300_000);
   for (const n of [3, 4]) {
-    log.must({ type: "member.add", member: makeMember(n, { software_version: "0.6.0" }) });
+    log.must({ type: "member.add", member: makeMember(n) });
     firewall.changed();
   }
   await clock.until(() => requests.length > 1, 1000);

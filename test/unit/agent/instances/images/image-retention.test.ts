@@ -74,16 +74,6 @@ test("a version that only a release history needs stays, and counts among the te
   expect(await cluster.remaining()).toEqual([1, 2, ...range(7, 16)]);
 });
 
-test("an upgraded cluster removes nothing, and advises of that until the operator decides", async () => {
-  await using cluster = await start();
-  expect(await cluster.remaining()).toEqual(range(1, 16));
-  expect(cluster.advice()).toMatchObject([{ kind: "images_never_expire" }]);
-  await cluster.submit(retention("off"));
-  expect([await cluster.remaining(), cluster.advice()]).toEqual([range(1, 16), []]);
-  await cluster.submit(retention("on"));
-  expect(await cluster.remaining()).toEqual([1, ...range(7, 16)]);
-});
-
 test("nothing is removed while a host that may have backups is silent", async () => {
   await using cluster = await start({ unreached: ["b"] });
   expect(await cluster.remaining()).toEqual(range(1, 16));

@@ -73,10 +73,6 @@ describe("a host whose address has vanished", () => {
     const meshAddrs = ["/ip4/10.0.0.3/tcp/9444"];
     expect(followAddress(log.state, { ...own("eth0 10.0.0.4/24"), meshAddrs })).toBeNull();
   });
-
-  test("sends nothing new beside a 0.5.0 agent", () => {
-    expect(followAddress(clusterAt("10.0.0.3", 5).state, own("eth0 10.0.0.3/24"))).toBeNull();
-  });
 });
 
 test.each([

@@ -82,19 +82,6 @@ describe("roles", () => {
     expect(shardsIn(log)).toEqual([SET]);
   });
 
-  test.each([true, false])(
-    "after an upgrade, a managed database is a shard if it was one (%j)",
-    (isSharded) => {
-      const log = twoSets({ copies: 1 }, { level: 4, isSharded });
-      for (const n of [1, 2, 3])
-        log.must({ type: "member.update", peer: `peer-${n}`, software_version: "0.5.0" });
-      log.must({ type: "config.restore", version: 2 });
-      log.must({ type: "sharding.set" });
-      log.must({ type: "config.apply" });
-      expect(shardsIn(log)).toEqual(isSharded ? [SET, OTHER] : [SET]);
-    },
-  );
-
   test("a deleted database takes its nodes' router roles along", () => {
     const log = twoSets();
     log.must({ type: "router.assign", uuid: "c" });

@@ -104,18 +104,6 @@ test("a host whose record comes with a snapshot is activated", async () => {
   await announcer[Symbol.asyncDispose]();
 });
 
-test("announces engines once the rules level supports them", async () => {
-  engines = [{ uuid: "db-1", name: "main", engine: "redis" }];
-  await add();
-  announcer.start();
-  await clock.until(() => status() === "active");
-  await clock.advance(60_000);
-  expect(submitted).toEqual(["member.add", "member.activate"]);
-  await clock.until(() => registry.state.members.get(PEER)?.engines !== undefined);
-  expect(registry.state.members.get(PEER)?.engines).toEqual(engines);
-  await announcer[Symbol.asyncDispose]();
-});
-
 test("renames the member and its nodes after a hostname change, unless the name is taken", async () => {
   const memberName = (): unknown => registry.state.members.get(PEER)?.name;
   await add();

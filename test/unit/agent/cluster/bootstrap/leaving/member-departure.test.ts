@@ -138,8 +138,7 @@ describe("leaving", () => {
   });
 
   test("requires force if the host has the only copy of instance disks", async () => {
-    for (const peer of [SELF, OTHER])
-      await registry.submit({ type: "member.update", peer, software_version: "0.2.0" }, BY);
+    for (const peer of [SELF, OTHER]) await registry.submit({ type: "member.update", peer }, BY);
     for (const [n, host] of [SELF, OTHER].entries()) {
       const spec = makeInstanceSpec(n, { disk_template: "file" });
       await registry.submit({ type: "member.activate", peer: host }, BY);

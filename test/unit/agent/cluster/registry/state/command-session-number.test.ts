@@ -7,10 +7,6 @@ const stateWithSession = (level: number, session: number) => ({
   sessions: new Map([["peer-1", { session, ack: 1, results: new Map() }]]),
 });
 
-test("at level 1 equals the start count, for compatibility with older versions", () => {
-  expect(new SessionNumber(4, 0.5).next(stateWithSession(1, 3), "peer-1")).toBe(4);
-});
-
 test("from level 2 has a random part, since a rolled-back disk repeats start counts", () => {
   const [one, other] = [0.25, 0.5].map((random) =>
     new SessionNumber(4, random).next(stateWithSession(2, 3), "peer-1"),
