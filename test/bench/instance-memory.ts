@@ -1,7 +1,6 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { residentMegabytes } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
 import { AUTH, formCluster, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
@@ -17,9 +16,6 @@ export async function benchInstanceMemory(report: Report, fleet: TestFleet): Pro
   });
   await agent.start();
   await formCluster([agent]);
-  await agent.until("goes by the newest rules", async () => {
-    return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-  });
   await agent.call("/2/modify", { method: "PUT", auth: AUTH, body: { ipolicy: { "vcpu-ratio": COUNT } } });
   report.chapter("An agent with idle process instances, a minute after the last one has started");
   for (const count of [0, COUNT]) {

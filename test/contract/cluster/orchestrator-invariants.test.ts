@@ -22,8 +22,6 @@ import {
 import { RegistryCluster } from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";
 
 import { AgentServer } from "./agent-server.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 // Checks the orchestrator API's invariants under concurrent clients and partitions: one primary per replica set, a node
 // in at most one set, no deleted zone with nodes, gapless and immutable versions, no effect from rejected calls, and
@@ -64,17 +62,12 @@ async function sendRequest(
 const readAgentState = (agent: AgentServer): Promise<ObservedState> =>
   readState((path) => sendRequest(agent, { method: "GET", path }));
 
-/** Forms a cluster of three agents at the current rules level. */
+/** Forms a cluster of three agents. */
 async function formCluster(): Promise<{
   readonly replicas: RegistryCluster;
   readonly agents: readonly AgentServer[];
 }> {
   const replicas = await RegistryCluster.form(AGENTS);
-  const [first] = replicas.hosts;
-  if (first === undefined) throw new Error("there is no host");
-  for (const { peer } of replicas.hosts)
-    await replicas.write(first, { type: "member.update", peer, software_version: SOFTWARE_VERSION });
-  await replicas.clock.until(() => first.replica.state.level === SUPPORTED_LEVEL, 60_000);
   const agents = replicas.hosts.map((host) => new AgentServer(replicas, host));
   closing.push(...agents.map((agent) => () => agent.close()));
   return { replicas, agents };

@@ -16,7 +16,6 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addViewer();
-  await call("POST", "/api/v1/zone", { name: "before its level" });
   api.clock.jumpWall(api.registry.state.at - api.clock.now());
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -141,6 +140,23 @@ test("the audit command filters entries", async () => {
 });
 
 const journal = () => api.log.lines.filter(({ text }) => text === "audit").map(({ fields }) => fields);
+
+test("reads of passwords are recorded once per window; without a quorum, in the journal only", async () => {
+  const read = async (): Promise<void> => {
+    for (const headers of [ADMIN, ADMIN, VIEWER])
+      expect((await call("GET", "/api/v1/registry/node", undefined, headers)).statusCode).toBe(200);
+    await call("GET", "/api/v1/replicaset?logins=masked");
+    await api.clock.advance(AUDIT_WINDOW_MS);
+  };
+  await read();
+  api.registry.quorum = false;
+  await read();
+  const entry = { user: "admin", action: "secret.read" };
+  expect(await entries()).toMatchObject([
+    { ...entry, objects: ["from/127.0.0.1"], request: "GET /api/v1/registry/node" },
+  ]);
+  expect(journal()).toMatchObject([entry, entry]);
+});
 
 test("a flood of refused logins makes one entry per window, and names existing users only", async () => {
   const { index } = api.registry.state;

@@ -205,9 +205,8 @@ test("a reinstall has a dry run, and refuses a loss that was not shown", async (
   expect(await native.jobs()).toEqual(before);
 });
 
-test.each([5, 4])("at rules level %i, a drain has one dry run for all moves", async (level) => {
+test("a drain has one dry run for all moves", async () => {
   await native.muster("instances create db --image dummy+one --on node2");
-  Object.assign(native.cluster.api.registry.state, { level });
   const path = "/muster/v1/hosts/node2.gnt.test/drain";
   const { losses, digest } = (await native.send("POST", `/muster/v1/dry-run${path}`, {})).json();
   expect(losses.map(({ text }: { text: string }) => text).toSorted()).toEqual([
@@ -240,16 +239,14 @@ test("a drain can keep the instances, and reports what it has moved", async () =
   expect(await drain()).toMatchObject({ done: ["moved to other hosts: web"], left: [] });
 });
 
-test.each([
-  [5, /still has workloads: web was not moved: .*are drained/],
-  [4, /still has workloads: .*has status error/],
-])("at rules level %i, a drain fails if an instance fits nowhere", async (level, message) => {
+test("a drain fails if an instance fits nowhere", async () => {
   await native.muster("drain node3.gnt.test");
   const { state } = native.cluster.api.registry;
   for (const member of state.members.values())
     state.members.set(member.peer, { ...member, outOfService: "drained" });
-  Object.assign(state, { level });
-  await expect(native.muster("drain node2.gnt.test")).rejects.toThrow(message);
+  await expect(native.muster("drain node2.gnt.test")).rejects.toThrow(
+    /still has workloads: web was not moved: .*are drained/,
+  );
 });
 
 test("Ganeti evacuates more instances than a job's first log has lines", async () => {

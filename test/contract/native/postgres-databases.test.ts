@@ -107,16 +107,6 @@ test.each([
   expect(await errorOf(request.replace(" ", ` ${NATIVE}`), body)).toContain(reason);
 });
 
-test("PostgreSQL is refused until all hosts run a version that has it", async () => {
-  running.state.level = 5;
-  const responses = [
-    await running.call(`POST ${NATIVE}/databases`, { name: "a", engine: "postgres" }),
-    await dryRun({ a: { engine: "postgres" } }),
-  ];
-  for (const response of responses)
-    expect(response.json().error.message).toContain("has not enabled the engine postgres");
-});
-
 describe("status", () => {
   const issues = async () =>
     (await running.call(`GET ${NATIVE}/issues`))

@@ -1,9 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { rollingRestartJob } from "#shared/jobs/rolling-restart.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { SETTINGS_MAX, SETTINGS_REVISIONS_MAX } from "#shared/registry/limits.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
@@ -18,18 +16,10 @@ const stored = async () => (await send("GET", "settings")).json().settings;
 const history = async () => (await send("GET", "settings/history")).json().revisions;
 const member = () => [...api.registry.state.members.values()][0] ?? expect.unreachable();
 
-async function createCluster(software_version: string, level = SUPPORTED_LEVEL): Promise<void> {
-  api = new FakeApi({}, { settings: { ...SETTINGS_STUB, validate } });
-  await api.createCluster();
-  await api.registry.submit(
-    { type: "member.update", peer: member().peer, software_version },
-    { by: "agent" },
-  );
-}
-
 beforeEach(async () => {
   validate.mockReset().mockResolvedValue([]);
-  await createCluster(SOFTWARE_VERSION);
+  api = new FakeApi({}, { settings: { ...SETTINGS_STUB, validate } });
+  await api.createCluster();
 });
 afterEach(() => api[Symbol.asyncDispose]());
 

@@ -14,7 +14,6 @@ import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { ADMIN as LOGIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 /** The volume API needs the version header to expose clusters; the other APIs ignore it. */
 const ADMIN = { ...LOGIN, "openstack-api-version": "volume 3.7" };
@@ -415,12 +414,9 @@ async function yieldEventLoop(count = 20): Promise<void> {
 
 const index = (): number => api.registry.state.index;
 
-/** Images, secrets and tasks are refused below their rules level. */
 async function populateFor(path: string): Promise<void> {
   await populate();
-  if (/\/(?:images|secrets)$/.test(path)) Object.assign(api.registry.state, { level: SUPPORTED_LEVEL });
   if (!/\/(?:tasks|runs)/.test(path)) return;
-  Object.assign(api.registry.state, { level: SUPPORTED_LEVEL });
   const template = { image: "web", memory: 64, vcpus: 0 };
   await change({
     type: "task.define",

@@ -4,10 +4,9 @@ import { READS_REGISTRY } from "#agent/api/http/access-control.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
-/** A new cluster has one log entry per rules level. */
-const INDEX = SUPPORTED_LEVEL;
+/** A new cluster has one log entry. */
+const INDEX = 1;
 
 let api: FakeApi;
 beforeEach(async () => {

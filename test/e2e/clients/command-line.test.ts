@@ -69,10 +69,6 @@ async function startAgent(): Promise<AgentProcess> {
 
 /** Builds a replica set from detected nodes, applies the configuration version, and rolls it back. */
 async function exerciseReplicaSet(agent: AgentProcess): Promise<void> {
-  await agent.until("goes by the newest rules", async () => {
-    const { cluster } = (await agent.get("/muster/v1/status")).json;
-    return cluster.next_level === null && cluster.level > 1;
-  });
   const script = printed("HOST-FILE", "(umask 077; printf", { tnt: "host-", "10.0.0.": "127.0.0." });
   expect(await runShellOn(agent, script, fleet.root)).toContain("topology version 1 is applied");
   const { out } = await muster(agent, "replicasets");

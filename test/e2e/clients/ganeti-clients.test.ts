@@ -6,7 +6,6 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   formCluster,
   leaderOf,
@@ -50,10 +49,6 @@ async function startCluster(owner: TestFleet): Promise<AgentProcess[]> {
   await Promise.all(members.map((agent) => agent.start()));
   await formCluster(members);
   await untilCertified(members);
-  for (const agent of members)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
   return members;
 }
 

@@ -8,10 +8,6 @@ test("every call and error in the orchestrator API reference works across three 
   const agents = await fleet.startCluster(3);
   const [first] = agents;
   if (first === undefined) throw new Error("there is no agent");
-  await first.until("goes by the newest rules", async () => {
-    const { cluster } = (await first.get("/muster/v1/status")).json;
-    return cluster.next_level === null && cluster.level > 1;
-  });
   const { data } = (await first.get("/api/v1/registry/nodes/new")).json;
   const uuids = (data as { readonly uuid: string }[]).map(({ uuid }) => uuid);
   expect(uuids).toHaveLength(3);

@@ -4,7 +4,6 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import type { Issue } from "#shared/model/issues.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
@@ -39,10 +38,6 @@ beforeEach(async () => {
   fleet = await TestFleet.create();
   [one, two, three] = await Promise.all([startHost(), startHost(), startHost()]);
   await formCluster([one, two, three]);
-  await one.until(
-    "it has the newest rules",
-    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
-  );
 });
 afterEach(() => fleet[Symbol.asyncDispose]());
 

@@ -19,7 +19,6 @@ import {
   SENTINEL_CONNECTIONS_MAX,
   UNAUTHENTICATED_CONNECTIONS_MAX,
 } from "#shared/lib/limits.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   formCluster,
   TestFleet,
@@ -177,10 +176,6 @@ beforeAll(async () => {
   });
   await agent.start();
   await formCluster([agent]);
-  await agent.until(
-    "goes by the newest rules",
-    async () => (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
-  );
   await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
   const { port, read_port } = (await agent.get("/muster/v1/databases/sets/shop")).json;
   databasePorts = [port, read_port].filter((one) => one !== null);

@@ -1,16 +1,11 @@
 import { expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { call } from "#test/support/clients/http-client.ts";
 
 test("a login token issued on one host works on another, and both hosts audit its use", async () => {
   await using fleet = await TestFleet.create();
   const [first, second] = (await fleet.startCluster(2)) as [AgentProcess, AgentProcess];
-  for (const agent of [first, second])
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
   await first.post("/v1/users", { email: "otto", password: "a long password", role: "operator" });
   const onSocket = (body: object) =>
     call("http://localhost/muster/v1/login-tokens", { method: "POST", body, socketPath: first.socketPath });

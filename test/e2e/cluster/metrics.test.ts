@@ -1,6 +1,5 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { formCluster, TestFleet, untilJobSucceeds } from "#test/support/fleet/agent-processes.ts";
 import { alertQueries, dashboardQueries, promtool } from "#test/support/monitoring.ts";
 
@@ -19,9 +18,6 @@ beforeAll(async () => {
   });
   await agent.start();
   await formCluster([agent]);
-  await agent.until("goes by the newest rules", async () => {
-    return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-  });
   await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
   const spec = {
     __version__: 1,

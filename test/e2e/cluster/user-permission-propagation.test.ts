@@ -1,6 +1,5 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AUTH, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 // Tests that an acknowledged user change takes effect on all agents at once, despite replication lag.
@@ -14,10 +13,6 @@ beforeAll(async () => {
   fleet = await TestFleet.create();
   agents = await fleet.startCluster(3);
   await untilVoters(agents, 3);
-  for (const agent of agents)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
 });
 
 afterAll(async () => {

@@ -3,7 +3,6 @@ import { createClient } from "redis";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, onTestFinished, test } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { ADMIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { CHROMIUM, waitForText, TestBrowser } from "#test/support/clients/browser.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
@@ -69,9 +68,6 @@ beforeAll(async () => {
   const formed = fleet.startCluster(2);
   browser = stack.use(await TestBrowser.start());
   [near, far] = (await formed) as [AgentProcess, AgentProcess];
-  await near.until("goes by the newest rules", async () => {
-    return (await near.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-  });
   shop = await new MusterCommand(near).databases("create", "shop", "--replicas", "2");
   if (shop.nodes[0]?.host === near.name) [near, far] = [far, near];
 });

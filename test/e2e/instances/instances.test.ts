@@ -7,7 +7,6 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   AUTH,
   formCluster,
@@ -52,9 +51,8 @@ beforeAll(async () => {
   await formCluster(agents);
   for (const agent of agents)
     await agent.until("there can be instances", async () => {
-      const { json } = await agent.get("/muster/v1/status");
       const { json: systemsNow } = await agent.get("/2/os");
-      return json?.cluster?.level === SUPPORTED_LEVEL && systemsNow?.length === images.length;
+      return systemsNow?.length === images.length;
     });
 });
 

@@ -6,7 +6,6 @@ import { json } from "node:stream/consumers";
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   AUTH,
   formCluster,
@@ -66,9 +65,8 @@ beforeAll(async () => {
   await untilCertified(agents);
   for (const agent of agents)
     await agent.until("instances can be created", async () => {
-      const { json } = await agent.get("/muster/v1/status");
       const { json: images } = await agent.get("/2/os");
-      return json?.cluster?.level === SUPPORTED_LEVEL && images?.length === IMAGES.length;
+      return images?.length === IMAGES.length;
     });
 });
 afterAll(async () => {

@@ -2,7 +2,6 @@ import { createClient } from "redis";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { terminalOn, runShellOn } from "#test/support/host-shell.ts";
@@ -50,10 +49,6 @@ beforeAll(async () => {
   [one, two, three] = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
-  await one.until(
-    "there can be databases",
-    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
-  );
   await runScript("muster databases create shop --memory 16M");
   await runScript(`muster instances create web1 --image web --on ${one.name}`);
   await untilReplicating();

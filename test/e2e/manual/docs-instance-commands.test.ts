@@ -3,7 +3,6 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   ADMIN,
   formCluster,
@@ -50,10 +49,6 @@ beforeAll(async () => {
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
   await untilCertified(fleet.agents);
-  await one.until(
-    "there can be instances",
-    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
-  );
   await runScript("muster ca > ca.pem");
 });
 afterAll(() => fleet[Symbol.asyncDispose]());

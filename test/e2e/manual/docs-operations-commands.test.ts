@@ -3,7 +3,6 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   ADMIN,
   leaderOf,
@@ -58,10 +57,6 @@ beforeAll(async () => {
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await one.create();
   await one.untilState("completed");
-  await one.until(
-    "it goes by the newest rules",
-    async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
-  );
   await joinByPasswordAndToken();
   await untilCertified([one, two, three]);
   await runScript("muster ca > ca.pem");

@@ -4,7 +4,6 @@ import { join } from "node:path";
 
 import { expect } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AUTH, formCluster, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 import type { NetnsHarness } from "./harness.ts";
@@ -37,9 +36,6 @@ class InstanceFixture implements AsyncDisposable {
     }
     await formCluster(agents);
     const [first] = agents as [AgentProcess];
-    await first.until("there can be instances", async () => {
-      return (await first.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-    });
     const fixture = new InstanceFixture(agents, directory);
     const spec = {
       __version__: 1,

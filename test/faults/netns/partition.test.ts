@@ -1,6 +1,5 @@
 import { expect } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AUTH, leaderOf, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 import { untilAllAlive } from "./expectations.ts";
@@ -63,9 +62,6 @@ scenario(
     const agents = await harness.startCluster(3);
     const load = await harness.startLoad();
     const isolated = await leaderOf(agents);
-    await isolated.until("there can be jobs", async () => {
-      return (await isolated.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-    });
     const majority = harness.others(isolated);
     await harness.network.cut(harness.hosts(isolated), harness.hosts(...majority));
     await load.untilMore(30, majority);

@@ -83,7 +83,7 @@ beforeEach(async () => {
   log = new RecordingLog();
   membership = new FakeMembership(SELF);
   const member = makeMember(1, { peer: SELF, addr: "127.0.0.1" });
-  await submit(makeCluster(member), { type: "level.raise", to: 2 });
+  await submit(makeCluster(member));
   [held, unhealthy] = [[], new Set()];
   servers = [0, 1, 2].map((n) =>
     createServer(({ url }, response) => {

@@ -46,12 +46,11 @@ let guest: Awaited<ReturnType<typeof makeGuest>>;
 const imageOf = (name: string, more: object = {}): ImageSetting =>
   parseImageSetting({ name, ...guest, ...more }, 1) as ImageSetting;
 
-async function openVmDriver(dataDir: string, level: number) {
+async function openVmDriver(dataDir: string) {
   const deps = {
     clock: new SystemClock(),
     log: new RecordingLog(),
     onEnd: () => undefined,
-    rulesLevel: () => level,
   };
   const options = { self: SELF, dataDir, imageSettings: [imageOf("small")], local: dataDir, homeMb: 0 };
   return (await openDrivers(deps, options)).drivers.vm;
@@ -68,7 +67,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     driverSuite(async () => {
       const dataDir = await mkdtemp(join(directory, "host-"));
       await mkdir(join(dataDir, "instances"));
-      const [driver, next] = [await openVmDriver(dataDir, 4), await openVmDriver(dataDir, 4)];
+      const [driver, next] = [await openVmDriver(dataDir), await openVmDriver(dataDir)];
       return {
         driver,
         reopen: () => next,
@@ -108,7 +107,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     const dataDir = await mkdtemp(join(directory, "host-"));
     const home = join(dataDir, "home");
     await mkdir(home);
-    const vm = await openVmDriver(dataDir, 6);
+    const vm = await openVmDriver(dataDir);
     const uuid = `vm-${process.pid}-forwarding`;
     const nic = {
       uuid: "n-1",

@@ -29,9 +29,6 @@ import { FakeInventory } from "#test/support/fakes/fake-inventory.ts";
 import { FakeBackups, factsOf, hostAddress } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 import { SilentLog } from "./silent-log.ts";
 
-/** A software version that supports only the first registry rules level. */
-export const OLD_VERSION = "0.1.0";
-
 /** Time allowed for a graceful stop before the agent is killed. */
 const STOP_MS_MAX = 5000;
 /** Time allowed for a stopping leader to transfer leadership, as in agent/wiring/agent.ts. */
@@ -88,8 +85,6 @@ export class SimHost {
   process: Process | null = null;
   /** When the host went down, or null while it is up. */
   downSinceMs: number | null = 0;
-  /** Installed software version. A running agent keeps the version that it started with. */
-  version: string;
   /** Whether the host is permanently decommissioned. */
   retired = false;
   readonly #sim: HostContext;
@@ -102,7 +97,6 @@ export class SimHost {
     this.name = `host-${this.peer}`;
     this.address = `10.0.${n >> 8}.${n & 255}`;
     this.disk = new SimDisk(sim, { uuid: this.uuid });
-    this.version = sim.prng.chance(0.5) ? OLD_VERSION : SOFTWARE_VERSION;
     this.time = { rate: 1 + (sim.prng.next() * 2 - 1) * drift, wallOffsetMs: 0 };
   }
 
@@ -177,7 +171,7 @@ export class SimHost {
         peer,
         uuid,
         name,
-        softwareVersion: this.version,
+        softwareVersion: SOFTWARE_VERSION,
         apiUrls: [`https://${address}:9443`],
         get meshAddrs() {
           return transport.listenAddrs();

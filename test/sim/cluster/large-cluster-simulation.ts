@@ -4,7 +4,6 @@ import { ClusterOracle, assertInvariant } from "./oracle.ts";
 import { Schedule } from "./virtual-time.ts";
 import { SimJoinChannels } from "./join-channels.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { request } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 
 const CONCURRENT_JOINS = 20;
@@ -134,7 +133,6 @@ export class LargeClusterSimulation implements HostContext, Disposable {
 
   #addHost(): SimHost {
     const host = new SimHost(this, this.hosts.length + 1, 0);
-    host.version = SOFTWARE_VERSION;
     this.hosts.push(host);
     host.boot();
     return host;

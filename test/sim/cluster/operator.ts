@@ -1,12 +1,10 @@
-import { OLD_VERSION, SimHost, type HostContext, type Process } from "./host.ts";
+import { SimHost, type HostContext, type Process } from "./host.ts";
 import { Disaster } from "./disaster-recovery.ts";
 import { GOOD_DISK } from "./disk.ts";
 import type { Faults } from "./faults.ts";
 import type { ClusterOracle } from "./oracle.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { WriteFailed } from "#agent/ports/cluster-stores.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { request } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 
@@ -20,9 +18,6 @@ const ABANDON_PROBABILITY = 0.1;
 const EARLY_REPLACE_PROBABILITY = 0.05;
 /** Probability per poll that the operator updates settings or removes a permanently lost host. */
 const MAINTENANCE_PROBABILITY = 0.1;
-/** Probability that a host is upgraded when it restarts. */
-const UPGRADE_PROBABILITY = 0.4;
-const DOWNGRADE_PROBABILITY = 0.05;
 /** Grace period before a dead member counts as failed, once all faults are healed. */
 const HEALED_GRACE_MS = 2000;
 
@@ -113,8 +108,6 @@ export class Operator {
       const { bootstrap, replica, membership } = process;
       if (bootstrap.state.name !== "completed") return `${peer}: ${JSON.stringify(bootstrap.state)}`;
       const status = replica.status();
-      const { level } = replica.state;
-      if (level !== SUPPORTED_LEVEL) return `${peer} is at level ${level}`;
       if (status.halted !== null) return `${peer} stands still: ${status.halted}`;
       if (status.leader === null || !status.quorum) return `${peer} knows no leader`;
       if (status.applied !== commit) return `${peer} is at ${status.applied}, its leader at ${commit}`;
@@ -158,36 +151,12 @@ export class Operator {
     if (host.life === null) {
       if (schedule.nowMs >= this.#restartMs(host)) {
         this.#restartAtMs.delete(host);
-        this.#install(host);
         host.boot();
       }
       return;
     }
-    if (host.process === null || this.#mustBeUpgraded(host, host.process)) return;
+    if (host.process === null) return;
     this.#reconcileAgent(host, host.process);
-  }
-
-  /** Randomly upgrades or downgrades a host to produce a mixed-version cluster. */
-  #install(host: SimHost): void {
-    const { prng, count } = this.#sim;
-    const before = host.version;
-    if (this.#healed || (before === OLD_VERSION && prng.chance(UPGRADE_PROBABILITY)))
-      host.version = SOFTWARE_VERSION;
-    else if (prng.chance(DOWNGRADE_PROBABILITY)) host.version = OLD_VERSION;
-    if (host.version !== before) count(before === OLD_VERSION ? "upgrades" : "put back to the old program");
-  }
-
-  /** Upgrades and kills an old agent once the rules level requires it or faults end. Returns whether it did. */
-  #mustBeUpgraded(host: SimHost, { replica }: Process): boolean {
-    const { count, oracle } = this.#sim;
-    if (host.version !== OLD_VERSION) return false;
-    const left = replica.state.level > 1;
-    if (!left && !this.#healed && oracle.rules.level === 1) return false;
-    if (left) count("left behind by a level");
-    count("upgrades");
-    host.version = SOFTWARE_VERSION;
-    host.crash(false);
-    return true;
   }
 
   /** Returns the time at which a stopped host restarts. */

@@ -13,6 +13,7 @@ import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-de
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 /** Duration of the fault injection phase. */
 const CHAOS_MS = 16_000;
@@ -157,7 +158,7 @@ export class ClusterSimulation implements HostContext, Disposable {
       uuid: host.uuid,
       name: host.name,
       uid: identity.uid,
-      software_version: host.version,
+      software_version: SOFTWARE_VERSION,
     };
     const { oracle, lost } = this.oracle.recovered({ index, term, tail }, self);
     if (lost > 0) this.count("recoveries that lost acknowledged writes");

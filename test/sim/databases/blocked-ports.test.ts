@@ -12,8 +12,8 @@ const FAILOVER_MS_MAX = 15_000;
 /** Longer than any wait before another attempt. */
 const LONG_MS = 70_000;
 
-async function started(seed: number, size: readonly [number, number], level = 6) {
-  const sim = new FailoverSimulation(seed, { size, level });
+async function started(seed: number, size: readonly [number, number]) {
+  const sim = new FailoverSimulation(seed, { size });
   await sim.start();
   const primary = sim.primary as Machine;
   const [replica, last] = sim.members.filter((one) => one !== primary) as [Machine, Machine];

@@ -191,26 +191,6 @@ test("a watchdog that missed a failover grants the former primary no lease after
   expect(sim.oracle.violations).toEqual([]);
 });
 
-test.each(["power cut", "agent crash", "agent pause", "host pause", "database crash"] as const)(
-  "a failover after the primary's %s takes no longer than without failsafe renewals",
-  async (fault) => {
-    const failoverMs = async (seed: number, level: number): Promise<number> => {
-      using sim = new FailoverSimulation(seed, { level, size: [3, 3] });
-      await sim.start();
-      const { nowMs } = sim.world;
-      const former = sim.primary as Machine;
-      const { engine } = former;
-      FAULTS[fault](sim, former);
-      await sim.world.schedule.run(OUTAGE_MS, () => (sim.oracle.observe()?.engine ?? engine) !== engine);
-      return sim.world.nowMs - nowMs;
-    };
-    // At rules level 4, watchdogs renew nothing. Single seeds differ by chance, such as who is elected leader.
-    const delaysMs = [];
-    for (const seed of SEEDS) delaysMs.push((await failoverMs(seed, 5)) - (await failoverMs(seed, 4)));
-    expect(delaysMs.toSorted((a, b) => a - b)[SEEDS.length / 2]).toBeLessThan(100);
-  },
-);
-
 test.each(
   selectSeeds(400).map((seed) => seed + (seed < CONTROL_PLANE_SEEDS_FROM ? CONTROL_PLANE_SEEDS_FROM : 0)),
 )("a replica set survives faults during failures of its agents (SIM_SEED=%i)", async (seed) => {
@@ -219,8 +199,8 @@ test.each(
 });
 
 /** Stops the primary's agent as for an upgrade, and does not start it again. */
-async function beginRestart(seed: number, level = 6) {
-  const sim = new FailoverSimulation(seed, { size: [3, 3], level });
+async function beginRestart(seed: number) {
+  const sim = new FailoverSimulation(seed, { size: [3, 3] });
   await sim.start();
   const primary = sim.primary as Machine;
   const agent = sim.cluster.agents.get(primary);

@@ -16,7 +16,7 @@ const reasonOf = (world: GroupWorld) => world.group().desiredState?.reason;
 const processAt = (world: GroupWorld, at: number) =>
   world.processes.get(world.instances()[at]?.uuid ?? "") ?? expect.unreachable();
 
-async function started(seed: number, more: object = {}, level: 5 | 6 = 6): Promise<GroupWorld> {
+async function started(seed: number, more: object = {}): Promise<GroupWorld> {
   const world = new GroupWorld(seed);
   expect(await world.outcomeOf(world.apply(spec("one", more)))).toBe("success");
   await world.run(100_000);

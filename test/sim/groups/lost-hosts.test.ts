@@ -45,7 +45,6 @@ test("a member keeps running, is replaced by a new instance, and is deleted when
 test.each([
   ["a group of one", { size: 1 }, {}],
   ["an exclusive group", { exclusive: true }, {}],
-  ["a group below rules level 5", {}, { level: 4 } as const],
 ])("an instance of %s is fenced, and fails over", async (_name, more, options) => {
   const world = await started(more, options);
   const before = namesOf(world);
@@ -114,7 +113,6 @@ test.each([
   ["a group", {}, {}],
   ["a group with a health policy", HEALS, {}],
   ["a group with a health policy and disks", { ...HEALS, disks: ["1G"] }, {}],
-  ["the same below rules level 5", { ...HEALS, disks: ["1G"] }, { level: 4 } as const],
 ])("%s keeps its instances through a long reboot", async (_name, more, options) => {
   const world = await started(more, options);
   await world.run(120_000);

@@ -136,20 +136,3 @@ test("secrets in variables are masked, and a release that needs a deleted secret
   ]);
   expect(() => restore(world, 1)).toThrow("release 1 of scaling group web needs the secret key");
 });
-
-test.each([4, 5] as const)("a group from level %i starts its history with what it knows", async (level) => {
-  const world = await released(new GroupWorld(9), "one", "two", "three");
-  expect(history(world)).toEqual([]);
-  await world.run(10_000);
-  const known = ["1 superseded: ", "2 live: params.release: two -> three"];
-  expect([history(world), world.state.releases.size]).toEqual([known, 0]);
-  await released(world, "four");
-  expect(await world.outcomeOf(restore(world, 1))).toBe("success");
-  expect(running(world)).toEqual(["two", "two"]);
-  expect(releases(world).map(({ status }) => status)).toEqual([
-    "live",
-    "rolled_back",
-    "superseded",
-    "superseded",
-  ]);
-});

@@ -9,7 +9,7 @@ import { GroupWorld } from "./group-world.ts";
 const WEB = { image: "web", size: 2 };
 const draining = (drain_timeout_s: number) => ({ update: { drain_timeout_s } });
 
-async function withGroup(web: object, level: 5 | 6 = 6): Promise<GroupWorld> {
+async function withGroup(web: object): Promise<GroupWorld> {
   const world = new GroupWorld(1);
   expect(await world.outcomeOf(world.apply({ web: { ...WEB, ...web } }))).toBe("success");
   return world;
@@ -42,12 +42,6 @@ test.each([
 
 test("the release that sets the time already applies it to the old instances", async () => {
   expect(await timesOf(await withGroup({}), { stop_timeout_s: 90 })).toEqual([90]);
-});
-
-test("an older group keeps its 20 s until its drain timeout changes", async () => {
-  const world = await withGroup(draining(60), 5);
-  expect(await timesOf(world, { ...draining(60), params: { release: "2" } })).toEqual([20]);
-  expect(await timesOf(world, { ...draining(61), params: { release: "3" } })).toEqual([61]);
 });
 
 test("an instance with a lease stops before a move takes the lease away", async () => {

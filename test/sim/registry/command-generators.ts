@@ -8,6 +8,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 import { makeCluster, makeMember, VERIFIER } from "#test/support/registry-log.ts";
 
 import { plaintextLogin } from "./oracle.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 /** Generates a random registry command. Small value pools cause collisions, so about half are rejected. */
 export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Command {
@@ -30,7 +31,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
   const role = prng.chance(0.1) ? "operator" : prng.pick(["admin", "viewer"] as const);
   const group = `group-${prng.below(3)}`;
   const tags = ["a", "b", "a"].slice(0, prng.below(4));
-  const version = prng.chance(0.8) ? "0.3.0" : prng.pick(["0.1.0", "0.2.0"]);
+  const version = prng.chance(0.8) ? SOFTWARE_VERSION : "0.6.0";
   const command: () => Command = prng.pick<() => Command>([
     () => ({ ...makeCluster(member), rack_aware: prng.chance(0.6) }) as Command,
     () => ({ type: "member.add", member }),
@@ -79,10 +80,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
     () => ({ type: "level.raise", to: 2 }),
     () => ({ type: "group.create", uuid: group, name: `g${n()}`, tags }),
     () => ({ type: "group.update", uuid: group, ...(prng.chance(0.5) ? { name: `g${n()}` } : { tags }) }),
-    () =>
-      prng.chance(0.5)
-        ? { type: "group.delete", uuid: group }
-        : { type: "level.raise", to: 2 + prng.below(2) },
+    () => ({ type: "group.delete", uuid: group }),
     () => ({ type: "member.configure", peer, group: prng.chance(0.8) ? group : "" }),
     () => ({ type: "group.assign", uuid: group, members: prng.chance(0.8) ? [peer, `peer-${n()}`] : [] }),
     () => randomTagging(prng, { group, peer }),
@@ -178,9 +176,6 @@ export function clusterSetupCommands(): readonly Command[] {
   return [
     makeCluster(),
     ...hosts.slice(1).map((n): Command => ({ type: "member.add", member: makeMember(n) })),
-    ...hosts.map((n): Command => ({ type: "member.update", peer: `peer-${n}`, software_version: "0.3.0" })),
-    { type: "level.raise", to: 2 },
-    { type: "level.raise", to: 3 },
     ...hosts.map((n): Command => ({ type: "zone.create", name: `zone ${n}` })),
     ...hosts.map((n): Command => ({
       type: "node.register",
@@ -247,18 +242,6 @@ export function randomConfigCommand(prng: Prng): Command {
         ? { type: "config.clean", nodes: prng.chance(0.2) }
         : { type: "node.unregister", uuid: node },
   ])();
-}
-
-/** Returns the commands that take the cluster of `clusterSetupCommands` to rules level 6. */
-export function upgradeCommands(): readonly Command[] {
-  return [
-    ...[1, 2, 3, 4, 5].map((n): Command => ({
-      type: "member.update",
-      peer: `peer-${n}`,
-      software_version: "0.6.0",
-    })),
-    ...[4, 5, 6].map((to): Command => ({ type: "level.raise", to })),
-  ];
 }
 
 /** Generates one of muster's own changes of a database or of sharding, which publish nothing else. */
@@ -521,7 +504,7 @@ function randomFacts(prng: Prng): Partial<NewMember> {
     ...(prng.chance(0.5) ? { rack_id: rack(prng) } : {}),
     ...(prng.chance(0.6) ? { memory_bytes: 3000 + prng.below(300) } : {}),
     ...(prng.chance(0.6) ? { flash_bytes: 3000 + prng.below(300) } : {}),
-    software_version: prng.chance(0.95) ? "0.3.0" : prng.pick(["0.1.0", "0.2.0"]),
+    software_version: prng.chance(0.95) ? SOFTWARE_VERSION : "0.6.0",
     ...(prng.chance(0.1) ? { use_internal_ipv6: prng.chance(0.5) } : {}),
     ...(prng.chance(0.1) ? { socket_directory: `/run/${prng.below(3)}` } : {}),
   };

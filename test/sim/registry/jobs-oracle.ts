@@ -39,7 +39,7 @@ export class JobsOracle {
       if (isOver(job) !== (job.endedAt !== null)) out.push(`${job.id} is over without an end`);
       if (!isOver(job) && !ACTIVE_STATUSES.includes(job.status) && !this.#mustWait(job, jobs))
         out.push(`${job.id} waits for nothing`);
-      out.push(...this.#effects(job, state), ...gapsIn(job, state));
+      out.push(...this.#effects(job, state), ...gapsIn(job));
     }
     const atWork = jobs.filter(({ status }) => ACTIVE_STATUSES.includes(status));
     for (const [i, one] of atWork.entries())
@@ -90,8 +90,8 @@ export class JobsOracle {
 }
 
 /** Checks that a job's timing spans have no gaps between its receipt and its end or current wait. */
-function gapsIn({ id, times, receivedAt, endedAt }: Job, { level }: Readonly<RegistryState>): string[] {
-  if (times === undefined) return level < 3 ? [] : [`${id} does not keep its times`];
+function gapsIn({ id, times, receivedAt, endedAt }: Job): string[] {
+  if (times === undefined) return [`${id} does not keep its times`];
   let at = 0;
   const out: string[] = [];
   for (const [i, { from = 0, ms = 0, open, ...what }] of times.entries()) {

@@ -5,6 +5,7 @@ import type { NewMember } from "#shared/registry/records/member.ts";
 import type { RegisteredNode, EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 /** The expected result of a command: its value or the kind of rejection. */
 export type Expected = { readonly value: object } | { readonly refused: string };
@@ -24,8 +25,8 @@ interface Host {
   readonly memory: number | null;
   readonly flash: number;
   readonly listeners: number | null;
-  /** Highest rules level that the host's software supports. */
-  readonly knows: number;
+  /** Whether the host's software supports the rules level. */
+  readonly isCurrent: boolean;
   /** UUID of the host's node group. */
   readonly group: string | null;
   /** UUIDs of the host's databases. */
@@ -265,7 +266,6 @@ export class RegistryOracle {
   shortest = 1;
   replaces = true;
   tags: readonly string[] = [];
-  level = 1;
   groups: { readonly uuid: string; readonly name: string; readonly tags: readonly string[] }[] = [];
   sets: readonly ReplicaGroup[] = [];
   routers: readonly string[] = [];
@@ -320,10 +320,6 @@ export class RegistryOracle {
 
   // oxlint-disable-next-line complexity -- one case per command, side by side
   expect(command: Command): Expected {
-    if (this.level < 2 && LEVEL_2_COMMANDS.test(command.type)) return reject("bad_request");
-    if (this.level < 3 && LEVEL_3_COMMANDS.test(command.type)) return reject("bad_request");
-    if (this.level < 6 && LEVEL_6_COMMANDS.test(command.type)) return reject("bad_request");
-    if (this.level < 3 && "role" in command && command.role === "operator") return reject("bad_request");
     if (isForScalingGroup(command))
       throw new Error(`${command.type} is drawn by the tests of scaling groups`);
     switch (command.type) {
@@ -356,14 +352,14 @@ export class RegistryOracle {
         if (command.type === "member.update") {
           const { memory_bytes: memory = known.memory, flash_bytes: flash = known.flash } = command;
           const { software_version: runs } = command;
-          const knows = runs === undefined ? known.knows : levelIn(runs);
-          const declared = this.level < 2 ? undefined : command.engines?.map(({ uuid }) => uuid);
-          const name = (this.level < 2 ? undefined : command.name) ?? known.name;
+          const isCurrent = runs === undefined ? known.isCurrent : runs === SOFTWARE_VERSION;
+          const declared = command.engines?.map(({ uuid }) => uuid);
+          const name = command.name ?? known.name;
           if (name !== known.name && others.some((host) => host.name === name))
             return reject("member_name_exists");
           this.hosts = [
             ...others,
-            { ...known, name, memory, flash, knows, engines: declared ?? known.engines },
+            { ...known, name, memory, flash, isCurrent, engines: declared ?? known.engines },
           ];
           this.nodes = this.nodes.map((node) => {
             if (!node.called.startsWith(`${known.name}:`)) return node;
@@ -374,7 +370,7 @@ export class RegistryOracle {
         }
         if (command.type === "member.configure") {
           const { rack_id, max_listeners: listeners = known.listeners } = command;
-          const requested = this.level < 2 ? undefined : command.group;
+          const requested = command.group;
           const group = requested === undefined ? known.group : requested === "" ? null : requested;
           if (group !== null && !this.groups.some(({ uuid }) => uuid === group))
             return reject("group_not_found");
@@ -413,10 +409,10 @@ export class RegistryOracle {
         this.license = command.license ?? this.license;
         this.suffixes = command.dns_suffixes?.map(({ name }) => name) ?? this.suffixes;
         this.authority = command.trusted_ca ?? this.authority;
-        if (this.level >= 2) {
-          this.shortest = command.password_min_length ?? this.shortest;
-          this.replaces = command.automatic_failover ?? this.replaces;
-        }
+
+        this.shortest = command.password_min_length ?? this.shortest;
+        this.replaces = command.automatic_failover ?? this.replaces;
+
         return accept();
       }
       case "user.create": {
@@ -444,7 +440,7 @@ export class RegistryOracle {
         const opens = command.verifier !== undefined;
         const looks = command.role === undefined ? known.looks : command.role === "viewer";
         const rises = (admin && !known.admin) || (known.looks && !looks);
-        const isGift = this.by !== known.name && this.level > 2 && (opens || rises);
+        const isGift = this.by !== known.name && (opens || rises);
         const trail = isGift ? this.#trail() : known.trail;
         this.accounts.push({ ...known, admin, looks, shut: known.shut && !opens, trail });
         return accept({ uid: known.uid });
@@ -481,7 +477,7 @@ export class RegistryOracle {
       }
       case "login_token.create": {
         const { id, user: of, login } = command;
-        const from = this.level < 3 ? null : (command.parent ?? null);
+        const from = command.parent ?? null;
         if (!this.accounts.some(({ name, uid, shut }) => name === of && uid === login.uid && !shut))
           return reject("unauthenticated");
         if (this.tickets.some((one) => one.id === id)) return reject("bad_request");
@@ -489,8 +485,7 @@ export class RegistryOracle {
         const lasts = source?.until ?? Infinity;
         if (from !== null && (source?.of !== of || lasts <= this.now)) return reject("unauthenticated");
         const kept = this.tickets.filter(
-          ({ until, script }) =>
-            until + (script !== undefined && this.level >= 6 ? 720 : 1) * HOUR_MS > this.now,
+          ({ until, script }) => until + (script !== undefined ? 720 : 1) * HOUR_MS > this.now,
         );
         this.tickets = [...kept, { id, of, until: Math.min(lasts, this.now + command.ttl_ms), from }];
         return accept();
@@ -503,8 +498,7 @@ export class RegistryOracle {
         if (this.tickets.some((one) => one.id === id)) return reject("bad_request");
         const over = this.tickets.filter(
           (one) =>
-            one.script !== undefined &&
-            (one.until + (this.level >= 6 ? 720 * HOUR_MS : 0) <= this.now || !isIn(one.of, one.script)),
+            one.script !== undefined && (one.until + 720 * HOUR_MS <= this.now || !isIn(one.of, one.script)),
         );
         this.#revokeLoginTokens(over.map((one) => one.id));
         const until = this.now + command.ttl_ms;
@@ -592,7 +586,7 @@ export class RegistryOracle {
         return accept();
       }
       case "audit.record":
-        return this.level < 4 ? reject("bad_request") : accept();
+        return accept();
       case "authority.set":
         if (!this.created) return reject("not_in_cluster");
         if ("instead_of" in command && this.issuer !== command.instead_of) return reject("change_refused");
@@ -844,7 +838,7 @@ export class RegistryOracle {
           synced: after(known?.synced ?? null, node),
           around: after(known?.around ?? null, node),
         });
-        const over = this.level < 3 ? null : (newest?.version ?? null);
+        const over = newest?.version ?? null;
         if (command.type === "master.synced") {
           if (known === undefined || known.sits === null) return reject("change_refused");
           const [synced, around] = [command.nodes, command.among].map((named) =>
@@ -918,7 +912,7 @@ export class RegistryOracle {
         const where = next === null ? known.where : (this.#hostWith(next)?.peer ?? null);
         const assignment = { sits: next, sat, where, comes: null, empty: next === null };
         const was = known.sits === null ? known.over : over;
-        if (next !== null && this.level >= 3) stays(sat, next);
+        if (next !== null) stays(sat, next);
         return sits({
           ...known,
           ...assignment,
@@ -964,22 +958,12 @@ export class RegistryOracle {
       }
       case "level.raise": {
         if (!this.created) return reject("not_in_cluster");
-        if (command.to <= this.level) return accept();
-        if (command.to > this.level + 1) return reject("bad_request");
-        const waitedFor = ({ peer, failed }: Host) =>
-          !failed || this.now < (this.#failedSince.get(peer) ?? 0) + HOUR_MS;
-        if (this.hosts.some((host) => host.knows < command.to && waitedFor(host)))
-          return reject("upgrade_required");
-        this.level = command.to;
-        this.sets = this.#assignSetIds(this.sets);
         return accept();
       }
       case "job.submit": {
         const commands = command.ops.flatMap(({ steps }) =>
           steps.flatMap((step) => (step.do === "commands" ? (step.commands as Command[]) : [])),
         );
-        if (this.level < 3 && commands.some((one) => "kind" in one && one.kind === "vm"))
-          return reject("bad_request");
         this.jobIds += 1;
         const id = this.jobIds;
         this.jobs = [...this.jobs, { id, error: this.#applyAtomically(commands) }];
@@ -993,7 +977,6 @@ export class RegistryOracle {
       }
       case "instance.create": {
         const { name, host, memory } = command;
-        if (command.kind === "vm" && this.level < 3) return reject("bad_request");
         if (this.guests.some((one) => one.uuid === command.uuid || equalsIgnoreCase(one.name, name)))
           return reject("instance_exists");
         if (memory.min > memory.max) return reject("bad_request");
@@ -1064,12 +1047,9 @@ export class RegistryOracle {
       case "job.report":
       case "job.expire":
       case "job.move":
-      case "config.apply_set":
       case "sharding.bootstrap":
       case "sharding.bootstrapped":
         throw new Error("it is judged in configuration.test.ts");
-      case "replicaset.transact":
-        throw new Error("it is checked in commit-change.test.ts");
       case "settings.change":
         throw new Error("it is checked in test/contract/native/settings.test.ts");
       case "image.add":
@@ -1178,9 +1158,9 @@ export class RegistryOracle {
       return reject("bad_request");
     const parts = requested.map((part) => ({ uuid: part.uuid, off: part.off === true }));
     const before = this.sets.find((set) => set.uuid === uuid);
-    const safe = promise === undefined || this.level < 3 ? before?.safe === true : promise === "safe";
+    const safe = promise === undefined ? before?.safe === true : promise === "safe";
     const others = this.sets.filter((set) => set !== before);
-    const spec = this.level < 3 ? undefined : requestedName;
+    const spec = requestedName;
     if (spec !== undefined && others.some((set) => set.name === spec)) return reject("bad_request");
     const name = spec ?? before?.name ?? null;
     const [set] = this.#assignSetIds([
@@ -1192,7 +1172,6 @@ export class RegistryOracle {
 
   /** Gives each replica set its current or former numeric id, or else the next free one in UUID order. */
   #assignSetIds(sets: readonly ReplicaGroup[]): readonly ReplicaGroup[] {
-    if (this.level < 3) return sets;
     return sets
       .toSorted((one, other) => (one.uuid < other.uuid ? -1 : 1))
       .map((set) => {
@@ -1347,7 +1326,7 @@ export class RegistryOracle {
   #addMember(command: CommandOf<"member.add">): Expected {
     const comes = hostOf(command.member);
     if (this.removed.includes(comes.peer)) return reject("member_removed");
-    if (comes.knows < this.level) return reject("config_error");
+    if (!comes.isCurrent) return reject("config_error");
     const [permit] = this.permits.filter(({ id }) => id === command.token);
     const permitted = permit?.user === null ? this.now < permit.until : permit?.user === comes.peer;
     if (command.token !== undefined && !permitted) return reject("access_denied");
@@ -1400,12 +1379,12 @@ export class RegistryOracle {
     this.uids += RECOVERY_ID_GAP;
     this.zoneIds += RECOVERY_ID_GAP;
     this.accountIds += RECOVERY_ID_GAP;
-    if (this.level >= 2) {
-      this.versionIds += RECOVERY_ID_GAP;
-      if (this.level >= 3) this.setIds += RECOVERY_ID_GAP;
-      this.teamIds += RECOVERY_ID_GAP;
-      this.jobIds += RECOVERY_ID_GAP;
-    }
+
+    this.versionIds += RECOVERY_ID_GAP;
+    this.setIds += RECOVERY_ID_GAP;
+    this.teamIds += RECOVERY_ID_GAP;
+    this.jobIds += RECOVERY_ID_GAP;
+
     this.guests = this.guests.map((one) =>
       one.host === null ? one : { ...one, host: null, former: one.host, next: one.host, term: this.index },
     );
@@ -1681,11 +1660,11 @@ export class RegistryOracle {
 
   /** Returns the database UUIDs that a replacement host inherits from the replaced one. */
   #declaredIn(place: Host | undefined): readonly string[] {
-    return this.level < 3 ? [] : (place?.engines ?? []);
+    return place?.engines ?? [];
   }
 
   #loginIn({ sealed_user: encryptedUser, user }: CommandOf<"node.register" | "node.update">): string | null {
-    const login = this.level >= 2 ? (encryptedUser ?? user) : user;
+    const login = encryptedUser ?? user;
     return login === undefined ? null : plaintextLogin(login);
   }
 
@@ -1699,7 +1678,7 @@ export class RegistryOracle {
 
   /** Returns the grant chain for a user or host admitted by the current command. */
   #trail(): GrantChain {
-    return this.level < 3 ? [] : [[this.by, this.now] as const, ...this.#trailOf(this.by)].slice(0, 32);
+    return [[this.by, this.now] as const, ...this.#trailOf(this.by)].slice(0, 32);
   }
 
   /** Revokes the login tokens and all tokens derived from them. */
@@ -1734,7 +1713,6 @@ export function factsOf(state: RegistryState): object {
     shortest: cluster?.passwordMinLength ?? 1,
     replaces: cluster?.settings.automaticFailover ?? true,
     tags: cluster?.tags ?? [],
-    level: state.level,
     groups: [...state.groups.values()],
     sets: [...state.replicaSets.values()].map(groupOf),
     routers: [...state.routers.keys()],
@@ -1915,7 +1893,6 @@ function facts(of: Facts): object {
       of.replaces,
       of.tags,
       of.loginKey,
-      of.level,
     ].join(),
     groups: of.groups.map(({ uuid, name, tags }) => [uuid, name, ...tags].join()).sort(),
     accounts: of.accounts
@@ -1937,7 +1914,7 @@ function facts(of: Facts): object {
           memory,
           flash,
           host.listeners,
-          host.knows,
+          host.isCurrent,
           host.group,
           host.engines,
           host.out,
@@ -2040,23 +2017,12 @@ function hostOf(declared: JoiningMember): ReportedHost {
     memory: declared.memory_bytes ?? null,
     flash: declared.flash_bytes ?? 0,
     listeners: declared.max_listeners ?? null,
-    knows: levelIn(declared.software_version ?? ""),
+    isCurrent: declared.software_version === SOFTWARE_VERSION,
   };
 }
 
 /** Returns the `host:name` of a host's agent node, such as `tnt2.public.i:tnt2`. */
 const agentOf = (host: string): string => `${host}:${host.split(".")[0]}`;
-
-/** Commands introduced in rules level 2. */
-const LEVEL_2_COMMANDS =
-  /^(?:group|replicaset|router|sharding|config|master|tags|servicecluster|instance|job|job_filter|network|login_key|login_token|logins)\.|^member\.(?:assign_role|set_host_parameters)$/;
-
-/** Commands introduced in rules level 3. */
-const LEVEL_3_COMMANDS =
-  /^(?:authority\.set|master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays|mirror|behind|caught_up|trust))$/;
-
-/** Commands introduced in rules level 6. */
-const LEVEL_6_COMMANDS = /^(?:database\.|sharding\.change$|authority\.(?!set))/;
 
 /** Returns whether the grant chain leads to the user `name` with no grant older than `since`. */
 function tracesBackTo(trail: GrantChain, name: string, since: number): boolean {
@@ -2066,10 +2032,6 @@ function tracesBackTo(trail: GrantChain, name: string, since: number): boolean {
   }
   return false;
 }
-
-/** Returns the rules level supported by one of the software versions that the simulation generates. */
-const levelIn = (version: string): number =>
-  ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"].indexOf(version) + 1 || 1;
 
 const isSet = (peer: string | null): boolean => peer !== null;
 

@@ -21,7 +21,6 @@ import {
   randomAuthorityCommand,
   randomDatabaseChange,
   randomHostingCommand,
-  upgradeCommands,
   randomPrimaryCommand,
   randomAccessCommand,
   randomLoginEncryption,
@@ -165,7 +164,7 @@ test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i
 const simulateDatabaseChanges = oncePerSeed((seed) => {
   const prng = new Prng(seed);
   const [log, oracle] = [new RegistryLog(), new RegistryOracle()];
-  const script = [...clusterSetupCommands(), ...upgradeCommands()];
+  const script = clusterSetupCommands();
   let restarting = emptyState();
   for (let step = 1; step <= 300; step += 1) {
     const generate = prng.pick([
@@ -391,7 +390,6 @@ test.skipIf(seeds.length < 100)(
       "node.unregister done",
       "node.unregister node_not_registered",
       "level.raise done",
-      "level.raise upgrade_required",
       "group.create done",
       "group.create bad_request",
       "group.create group_exists",

@@ -19,7 +19,6 @@ export const registrySize: LimitCase = async () => {
   const nodeCount = () => host.replica.state.nodes.size;
   const write = async (command: Command) => expect((await cluster.write(host, command)).result.ok).toBe(true);
   await write({ type: "member.update", peer: host.peer });
-  await cluster.write(host, { type: "level.raise", to: 2 });
   await cluster.createZone(host, "zone");
   return {
     refusal: /MiB in the whole registry/,

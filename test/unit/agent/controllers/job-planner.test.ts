@@ -9,33 +9,30 @@ import { withHosts } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
-test.each([2, 3] as const)(
-  "at level %i, the leader plans again if the scaling group changes before the commit",
-  async (level) => {
-    const clock = new FakeClock();
-    const registry = new LocalRegistry({ clock });
-    registry.replace(withHosts(1).state);
-    registry.applyAsSnapshot(...CREATE_CLUSTERS, jobCommand(renameJob("a"), { name: "admin" }));
-    const planner = new Planner({
-      registry,
-      clock,
-      membership: new FakeMembership("peer-1"),
-      log: new RecordingLog(),
+test("the leader plans again if the scaling group changes before the commit", async () => {
+  const clock = new FakeClock();
+  const registry = new LocalRegistry({ clock });
+  registry.replace(withHosts(1).state);
+  registry.applyAsSnapshot(...CREATE_CLUSTERS, jobCommand(renameJob("a"), { name: "admin" }));
+  const planner = new Planner({
+    registry,
+    clock,
+    membership: new FakeMembership("peer-1"),
+    log: new RecordingLog(),
+  });
+  const runOnce = () =>
+    new Promise((resolve) => {
+      planner.run({ state: registry.state, runAgain: resolve });
     });
-    const runOnce = () =>
-      new Promise((resolve) => {
-        planner.run({ state: registry.state, runAgain: resolve });
-      });
-    const commit = registry.submit.bind(registry);
-    vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {
-      registry.applyAsSnapshot(resize("a"));
-      return commit(command, options);
-    });
+  const commit = registry.submit.bind(registry);
+  vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {
+    registry.applyAsSnapshot(resize("a"));
+    return commit(command, options);
+  });
 
-    await runOnce();
-    expect(registry.state.scalingGroups.get("a")?.name).toBe("a");
-    expect(registry.state.jobs.get(1)?.status).toBe("running");
-    await runOnce();
-    expect(registry.state.scalingGroups.get("a")?.name).toBe("renamed");
-  },
-);
+  await runOnce();
+  expect(registry.state.scalingGroups.get("a")?.name).toBe("a");
+  expect(registry.state.jobs.get(1)?.status).toBe("running");
+  await runOnce();
+  expect(registry.state.scalingGroups.get("a")?.name).toBe("renamed");
+});

@@ -18,7 +18,6 @@ import { secretContext } from "#shared/registry/records/secret.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { acmeKeysOf } from "#shared/registry/queries/site-certificates.ts";
 import { ACCOUNT_CONTEXT, certificateContext } from "#shared/registry/records/site-certificate.ts";
-import { SINCE } from "#shared/lib/rules-levels.ts";
 
 const VOTERS = ["peer-1", "peer-2", "peer-3"];
 
@@ -172,7 +171,6 @@ test("re-encrypts secrets under the new key after a host is removed", async () =
   await runUntilStable();
   const location = secretLocation(secretContext("api-key"));
   const ciphertext = keys.get(activeKeyId() ?? "")?.encrypt("value", location) ?? "";
-  registry.replace({ ...registry.state, level: SINCE.secrets });
   await submit({ type: "secret.set", name: "api-key", ciphertext });
   await submit({ type: "member.remove", peer: "peer-3" });
   await runUntilStable();
@@ -185,7 +183,6 @@ test("re-encrypts the keys of the ACME account, of certificates and of orders", 
   await runUntilStable();
   const former = keys.get(activeKeyId() ?? "");
   const encrypted = (context: string) => former?.encrypt(context, secretLocation(context)) ?? "";
-  registry.replace({ ...registry.state, level: SINCE.sites });
   const [name, thumbprint, at, url] = ["a.test", "t".repeat(43), epochMs(1), "https://ca"];
   const ciphertext = encrypted(ACCOUNT_CONTEXT);
   await submit({ type: "acme.set_account", directory: url, thumbprint, ciphertext, instead_of: null });

@@ -40,7 +40,6 @@ beforeEach(async () => {
   await registry.submit({ type: "zone.create", name: "zone" }, BY);
 });
 
-const raiseLevel = () => registry.submit({ type: "level.raise", to: 2 }, BY);
 const activateKey = (one = key, instead_of: string | null = null) =>
   registry.submit({ type: "login_key.use", id: one.id, instead_of, as_of: 0 }, BY);
 const REGISTER: CommandOf<"node.register"> = {
@@ -59,7 +58,6 @@ const node = () => {
 
 describe("a command with logins", () => {
   test("is stored encrypted and decrypts to the original", async () => {
-    await raiseLevel();
     await activateKey();
     await logins.submit(REGISTER, BY);
     expect(JSON.stringify(registry.state.nodes.get("uuid-1"))).not.toContain("secret");
@@ -69,7 +67,6 @@ describe("a command with logins", () => {
 
   test("waits for the cluster's first key", async () => {
     const submitted = logins.submit(REGISTER, BY);
-    await raiseLevel();
     await clock.advance(1000);
     expect(registry.state.nodes.size).toBe(0);
     await activateKey();
@@ -85,7 +82,6 @@ describe("a command with logins", () => {
   });
 
   test("waits for a key to be fetched from other members", async () => {
-    await raiseLevel();
     await activateKey();
     keys.clear();
     const submitted = logins.submit(REGISTER, BY);
@@ -97,7 +93,6 @@ describe("a command with logins", () => {
   });
 
   test("is rejected and not stored if no key arrives in time", async () => {
-    await raiseLevel();
     const submitted = expect(logins.submit(REGISTER, BY)).rejects.toMatchObject({
       kind: "logins_unavailable",
     });
@@ -112,7 +107,6 @@ test("an idempotent retry returns the original result across encryption key chan
   const once = { ...BY, key: "k" };
   const first = await logins.submit(REGISTER, once);
   await registry.submit({ type: "member.update", peer: "peer-2" }, BY);
-  await raiseLevel();
   await activateKey();
   expect(await logins.submit(REGISTER, once)).toEqual(first);
   const change = { type: "node.update", uuid: "uuid-1", user: "shop:other" } as const;
@@ -128,7 +122,6 @@ test("an idempotent retry returns the original result across encryption key chan
 
 describe("an encrypted login", () => {
   beforeEach(async () => {
-    await raiseLevel();
     await activateKey();
     await logins.submit(REGISTER, BY);
   });
@@ -157,7 +150,6 @@ describe("an encrypted login", () => {
 });
 
 test("a login encrypted in advance decrypts only for its target node", async () => {
-  await raiseLevel();
   await activateKey();
   const user = await logins.encrypt("default:secret", "db");
   expect(JSON.stringify(user)).not.toContain("secret");

@@ -25,7 +25,7 @@ const self = "peer-2";
 
 function groupMember() {
   const registry = new LocalRegistry();
-  const state = Object.assign(registry.state, withScalingGroup("none").state, { level: 5 });
+  const state = Object.assign(registry.state, withScalingGroup("none").state);
   const scripted = state.scalingGroups.get("farm") as ScalingGroup;
   const resize = (desired: number) =>
     state.scalingGroups.set("farm", { ...withDesiredState(scripted, { isStable: true }), desired });

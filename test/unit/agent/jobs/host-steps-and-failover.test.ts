@@ -26,14 +26,6 @@ class Workers {
   static async form(): Promise<Workers> {
     const replicas = await RegistryCluster.form(3);
     const workers = new Workers(replicas);
-    for (const { peer } of replicas.hosts) {
-      const host = leaderOf(replicas);
-      await replicas.write(host, { type: "member.update", peer });
-    }
-    await replicas.clock.until(
-      () => replicas.hosts.every(({ replica }) => replica.state.level === 2),
-      60_000,
-    );
     for (const host of replicas.hosts) workers.#startTasks(host);
     return workers;
   }

@@ -67,12 +67,6 @@ class InstanceCluster {
 
   static async form(): Promise<InstanceCluster> {
     const replicas = await RegistryCluster.form(3);
-    for (const { peer } of replicas.hosts)
-      await replicas.write(leaderOf(replicas), { type: "member.update", peer });
-    await replicas.clock.until(
-      () => replicas.hosts.every(({ replica }) => replica.state.level === 2),
-      60_000,
-    );
     const cluster = new InstanceCluster(replicas);
     for (const host of replicas.hosts) cluster.#startAgent(host);
     return cluster;

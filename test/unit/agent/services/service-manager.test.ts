@@ -218,11 +218,10 @@ test("service changes in a snapshot take effect immediately", async () => {
   const web = { binary: "web", cluster: "shop", check: { heartbeat: true }, on_disable: echoHook("off") };
   const services = await start(new SystemClock(), [web]);
   expect(reportOf(services, "muster-agent")).toMatchObject({ cluster: null });
-  registry.applyAsSnapshot(
-    makeCluster(makeMember(1)),
-    { type: "level.raise", to: 2 },
-    { type: "servicecluster.report", clusters: [{ name: "shop", binary: "web", hosts: [1] }] },
-  );
+  registry.applyAsSnapshot(makeCluster(makeMember(1)), {
+    type: "servicecluster.report",
+    clusters: [{ name: "shop", binary: "web", hosts: [1] }],
+  });
   await until(() => reportOf(services, "muster-agent")?.cluster === "test");
   registry.applyAsSnapshot({ type: "servicecluster.disable", id: 1, reason: null });
   await until(() => textOf(path) === "off\n");

@@ -14,10 +14,7 @@ import type { Job } from "#shared/registry/records/job.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 
 /** Runs a database creation job until its replica set is applied and a primary is chosen. */
-function startCreateJob({
-  level = 4,
-  fromBackup = false,
-}: { readonly level?: 3 | 4 | 6; readonly fromBackup?: boolean } = {}) {
+function startCreateJob({ fromBackup = false } = {}) {
   const log = withHosts(1);
   const { state } = log;
   const { liveness, report } = makeHostView();
@@ -81,21 +78,18 @@ const [NONE, ALL] = [
   [1, 1, 1, 1],
 ];
 
-test.each([4, 6] as const)(
-  "a create that times out is rolled back, and fails once its replicas are dropped (rules level %i)",
-  (level) => {
-    const { log, job, expire, finishStep, records } = startCreateJob({ level });
-    expire();
-    expect(records()).toEqual(NONE);
-    expect(awaitedStep(job())).toMatchObject({ work: DROP_TASK });
-    finishStep();
-    expect(job()).toMatchObject({ status: "error", ops: [{ error: { kind: "peer_timeout" } }] });
-    expect(invariantViolations(log.state)).toEqual([]);
-  },
-);
+test("a create that times out is rolled back, and fails once its replicas are dropped", () => {
+  const { log, job, expire, finishStep, records } = startCreateJob();
+  expire();
+  expect(records()).toEqual(NONE);
+  expect(awaitedStep(job())).toMatchObject({ work: DROP_TASK });
+  finishStep();
+  expect(job()).toMatchObject({ status: "error", ops: [{ error: { kind: "peer_timeout" } }] });
+  expect(invariantViolations(log.state)).toEqual([]);
+});
 
-test("at rules level 6, a create is rolled back even if its replica is staged for another replica set", () => {
-  const { log, expire, records } = startCreateJob({ level: 6 });
+test("a create is rolled back even if its replica is staged for another replica set", () => {
+  const { log, expire, records } = startCreateJob();
   log.must({ type: "replicaset.delete", uuid: "s" });
   log.must({ type: "replicaset.create", uuid: "other", nodes: [{ uuid: "a", master: true }] });
   expire();

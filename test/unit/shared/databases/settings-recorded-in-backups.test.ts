@@ -23,7 +23,7 @@ for (const [n, uuid] of ["a", "b"].entries()) {
 log.must({ type: "config.apply" });
 const saved = settingsOf(log.state, "a", "redis") as BackupSettings;
 
-function created(request: Partial<SetSpec>, { memoryBytes = MIB, level = 4, settings = {} } = {}) {
+function created(request: Partial<SetSpec>, { memoryBytes = MIB, settings = {} } = {}) {
   const origin = { at: 0, host: "h", node: "shop" };
   const backup = {
     ...origin,
@@ -51,7 +51,7 @@ function created(request: Partial<SetSpec>, { memoryBytes = MIB, level = 4, sett
     copies: ["c", "d"],
     ...request,
   };
-  const { ops } = createFromBackup({ ...log.state, level }, set, backup);
+  const { ops } = createFromBackup(log.state, set, backup);
   return ops.flatMap(({ steps }) =>
     steps.flatMap((step) => (step.do === "plan" ? [step.order as { set?: SetSpec }] : [])),
   );
@@ -72,7 +72,7 @@ test.each([
   ["a private port that returns stays private", "shop", { isPortPrivate: true }, true],
   ["a newly chosen port is private", "copy", {}, true],
 ])("%s", (_what, name, settings, isPrivate) => {
-  const [order] = created({ name, private_port: true }, { level: 6, settings });
+  const [order] = created({ name, private_port: true }, { settings });
   expect(order?.set?.private_port).toBe(isPrivate);
 });
 

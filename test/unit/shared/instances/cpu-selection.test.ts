@@ -46,11 +46,10 @@ test.each<[string, Hosts, string]>([
   expect(modelOf(create(hosts))).toBe(model);
 });
 
-test("the owner's choice wins, and nothing is chosen while a host runs an older version", () => {
+test("the owner's choice wins", () => {
   const hosts = [like(ICE_LAKE)];
   expect(modelOf(create(hosts, undefined, { hvparams: { cpu_type: "host" } }))).toBe("host");
   expect(modelOf(create(hosts, undefined, { hvparams: { kvm_flag: "disabled" } }))).toBe("Nehalem");
-  expect(modelOf(create(hosts, withHosts(1)))).toBe("Nehalem");
 });
 
 test("a VM does not move to a host that joined later without its CPU model, unless its owner sets one", () => {

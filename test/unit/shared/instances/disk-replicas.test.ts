@@ -91,9 +91,8 @@ test("a VM never moves to a host that lacks an acknowledged write (seeds 1 to 50
   expect(moves).toBeGreaterThan(100);
 });
 
-test("a disk replica requires two hosts, a drbd VM and rules level 3", () => {
-  const refusal = (more: object, level: 2 | 3 = 3) =>
-    withHosts(3).apply({ ...CREATE, nics: [], ...more }).result;
+test("a disk replica requires two hosts and a drbd VM", () => {
+  const refusal = (more: object) => withHosts(3).apply({ ...CREATE, nics: [], ...more }).result;
   expect(refusal({})).toMatchObject({ ok: true });
   for (const wrong of [
     { secondary: A },
@@ -102,7 +101,6 @@ test("a disk replica requires two hosts, a drbd VM and rules level 3", () => {
     { secondary: "peer-9" },
   ])
     expect(refusal(wrong)).toMatchObject({ ok: false });
-  expect(refusal({ kind: "process" }, 2)).toMatchObject({ ok: false });
 });
 
 test("a replica uses disk but no memory, and needs a host with free space", () => {

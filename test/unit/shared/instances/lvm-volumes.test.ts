@@ -39,12 +39,11 @@ test("volumes round up to whole extents and count against the volume group, not 
   expect(JSON.stringify(growDisk(clusterView, known, 0, 101).steps)).toContain("has only 40 MiB free");
 });
 
-test.each<[2 | 3, Partial<NewInstance>, string]>([
-  [3, { kind: "container" }, "plain is for virtual machines"],
-  [3, { disk_format: "qcow2" }, "qcow2 is for file and sharedfile"],
-  [3, { kind: "process", disk_template: "file", disk_format: "qcow2" }, "qcow2 is for virtual machines"],
-  [2, { kind: "process" }, "level"],
-])("at level %d the registry refuses %j", (level, more, why) => {
+test.each<[Partial<NewInstance>, string]>([
+  [{ kind: "container" }, "plain is for virtual machines"],
+  [{ disk_format: "qcow2" }, "qcow2 is for file and sharedfile"],
+  [{ kind: "process", disk_template: "file", disk_format: "qcow2" }, "qcow2 is for virtual machines"],
+])("the registry refuses %j", (more, why) => {
   const { result } = withHosts(1).apply({
     type: "instance.create",
     ...spec(1, 4, more),

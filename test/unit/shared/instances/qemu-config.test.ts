@@ -36,14 +36,13 @@ describe("a new VM", () => {
     expect(() => build({ kvm_flag: "enabled" }, WITHOUT)).toThrow("the VM needs KVM, but there is none");
   });
 
-  test("has padded memory only if it is emulated and no host runs an older version", () => {
+  test("has padded memory only if it is emulated", () => {
     expect(withNewHardware(build({}, WITHOUT)).isPadded).toBe(true);
-    expect(withNewHardware(build({}, WITHOUT)).isPadded).toBeUndefined();
     expect(withNewHardware(build({})).isPadded).toBeUndefined();
   });
 
-  test("has a channel for the guest agent only if no host runs an older version", () => {
-    expect([3, 4].map((level) => withNewHardware(build({})).hasAgentChannel)).toEqual([undefined, true]);
+  test("has a channel for the guest agent", () => {
+    expect(withNewHardware(build({})).hasAgentChannel).toBe(true);
   });
 
   test("has a versioned machine type", () => {

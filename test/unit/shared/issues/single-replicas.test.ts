@@ -3,19 +3,18 @@ import { expect, test } from "vitest";
 import { scaleSteps } from "#shared/databases/plans/provision-replica-set.ts";
 import { issuesOf } from "#shared/issues/evaluate-rules.ts";
 import type { IssueContext } from "#shared/issues/rule-types.ts";
-import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { databaseIn, SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
 import { makeMember } from "#test/support/registry-log.ts";
 
 /** Creates a database with one replica on a cluster of `hosts`, which then grows to `grownTo`. */
-function fixture({ hosts = 1, grownTo = 3, level = 6, isManaged = true, engines = ["redis"] } = {}) {
+function fixture({ hosts = 1, grownTo = 3, isManaged = true, engines = ["redis"] } = {}) {
   const set = { name: "shop", ...(isManaged && { copies: 1 }) };
   const log = withReplicaSet(["a"], { hosts, engine: "redis", set });
   const grant = { replicaset: SET, term: 0, node: "a", position: null, version: 1, reason: "new" };
   log.must({ type: "master.grant", ...grant });
   for (let n = hosts + 1; n <= grownTo; n += 1) {
-    log.must({ type: "member.add", member: makeMember(n, { software_version: versionOfLevel(level) }) });
+    log.must({ type: "member.add", member: makeMember(n) });
     log.must({ type: "member.activate", peer: `peer-${n}` });
   }
   const { liveness, report } = makeHostView();
@@ -42,12 +41,11 @@ test("a database from the cluster's first host is advised to grow once there are
     },
   ]);
   expect(fixture({ engines: [] }).advice()[0]?.remedy).toMatch(/^Install redis-server on 3 hosts/);
-  expect(fixture({ level: 5 }).advice()[0]?.meaning).not.toContain("scale shop 1");
 });
 
 test.each([
   ["in a cluster of two hosts", { grownTo: 2 }],
-  ["that was created among three hosts", { hosts: 3, level: 5 }],
+  ["that was created among three hosts", { hosts: 3 }],
   ["that was assembled by hand", { isManaged: false }],
 ])("a single replica %s gets no advice", (_, options) => {
   expect(fixture(options).advice()).toEqual([]);
@@ -57,7 +55,6 @@ test("only a request for one replica among three hosts is recorded as a choice",
   const { isRecordedBy } = fixture();
   expect([isRecordedBy(1), isRecordedBy(3), isRecordedBy(1, ["gone"])]).toEqual([true, false, false]);
   expect(fixture({ grownTo: 2 }).isRecordedBy(1)).toBe(false);
-  expect(fixture({ level: 5 }).isRecordedBy(1)).toBe(false);
 });
 
 test("the choice ends the advice, and lasts until the number of replicas changes", () => {

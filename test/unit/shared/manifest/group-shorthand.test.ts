@@ -5,24 +5,18 @@ import type { ScalingGroupSpec } from "#shared/contract/scaling-groups.ts";
 import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
 import type { DefinedGroup } from "#shared/manifest/group-template.ts";
 import { defineScalingGroup, patchedScalingGroup } from "#shared/manifest/scaling-group-spec.ts";
-import { DEFAULT_BEHAVIOR } from "#shared/registry/queries/group-behavior.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 
 const SHORT = { port: 8080, health: "/health", update: { start_timeout_s: 8 } };
 /** What the command line of 0.4.0 sends for the same. */
 const LONG = { policies: policiesWith({}, { port: 8080, healthPath: "/health", startTimeout: 8 }) };
 
-function defined(
-  spec: ScalingGroupSpec,
-  { level = 5, software = 6, before = null, reconciles = level >= 5 }: Options = {},
-) {
+function defined(spec: ScalingGroupSpec, { before = null, reconciles = true }: Options = {}) {
   const view = clusterViewOf(withHosts(1), [makeHostView()]);
   return defineScalingGroup(view, ["web"], { image: "web", ...spec }, { before, reconciles });
 }
 
 interface Options {
-  readonly level?: 4 | 5 | 6;
-  readonly software?: number;
   readonly before?: DefinedGroup | null;
   readonly reconciles?: boolean;
 }
@@ -42,18 +36,16 @@ test("a policy that says more than the short form stays a policy, and `port` cha
 });
 
 test("a group that is not reconciled takes what a policy can express, and names the rest", () => {
-  expect(defined(SHORT, { level: 4 })).toEqual(defined({ ...LONG, vcpus: 1 }));
-  expect(() => defined({ health: "/up" }, { level: 4 })).toThrow(/health checks without a port/);
+  expect(defined(SHORT, { reconciles: false })).toEqual(defined(LONG, { reconciles: false }));
+  expect(() => defined({ health: "/up" }, { reconciles: false })).toThrow(/web\/health.*Senlin's actions/);
   expect(() => defined({ update: { batch: 2 } }, { reconciles: false })).toThrow(
     /web\/update.*Senlin's actions/,
   );
 });
 
-test("other behavior than a group has needs rules level 6, and a reconciled group", () => {
-  expect(defined(DEFAULT_BEHAVIOR)).toEqual(defined({}));
-  expect(() => defined({ restart: "on-failure" })).toThrow(/restart: on-failure/);
-  expect(() => defined({ auto_replace: false })).toThrow(/auto_replace: false/);
-  expect(() => defined({ restart: "always" }, { level: 6, reconciles: false })).toThrow(
+test("other behavior than a group has needs a reconciled group", () => {
+  expect(defined({ exclusive: false, restart: "always", auto_replace: true })).toEqual(defined({}));
+  expect(() => defined({ restart: "always" }, { reconciles: false })).toThrow(
     /web\/restart.*must be on-failure/,
   );
 });
@@ -62,7 +54,7 @@ test("`exclusive` stays through a partial change, and is the default for Senlin'
   expect(patchedScalingGroup(defined({ exclusive: true }), { vcpus: 2 })).toMatchObject({ exclusive: true });
   expect([defined({ exclusive: false }), defined({ exclusive: true }, { reconciles: false })]).toEqual([
     defined({}),
-    defined({}),
+    defined({}, { reconciles: false }),
   ]);
 });
 

@@ -22,15 +22,9 @@ import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { addressRoutesOf, routesTo } from "#shared/scaling-groups/address-balancers.ts";
 import { backendsOf } from "#shared/scaling-groups/balancer-backends.ts";
 import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
-import {
-  clusterWith as plannedCluster,
-  HOST,
-  openLogins,
-  plan,
-} from "#test/support/instances/planned-clusters.ts";
+import { clusterWith, HOST, openLogins, plan } from "#test/support/instances/planned-clusters.ts";
 
 const NOW = 0 as EpochMs;
-const clusterWith = (manifest: object = {}, level: 5 | 6 = 6) => plannedCluster(manifest, { level });
 const shop = (fields: object) => ({ instances: { shop: { image: "app", ...fields } } });
 const web = (fields: object) => ({ scaling_groups: { web: { image: "app", ...fields } } });
 const shopOf = ({ registry }: ClusterView) => instanceNamed(registry, "shop") ?? expect.unreachable();

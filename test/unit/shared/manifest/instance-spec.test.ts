@@ -113,7 +113,7 @@ function plan(clusterView: ClusterView, document: unknown, prunes = false): Draf
 }
 
 /** Builds a cluster with the images `app` and `os` in its registry, and `web` in its hosts' settings. */
-function clusterWith(manifest: object = {}, level: 4 | 5 | 6 = 6): ClusterView {
+function clusterWith(manifest: object = {}): ClusterView {
   const empty = clusterViewOf(withHosts(2), [makeHostView(HOST), makeHostView(HOST)]);
   return plan(empty, { ...BASE, ...manifest }).view;
 }

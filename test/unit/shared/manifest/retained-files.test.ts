@@ -28,7 +28,7 @@ function plan(clusterView: ClusterView, manifest: Manifest) {
   return { view, notes, stages, losses: [...losses.values()].filter(({ of }) => of === "data") };
 }
 
-function clusterWith(manifest: Manifest, level: 5 | 6 = 6): ClusterView {
+function clusterWith(manifest: Manifest): ClusterView {
   return plan(clusterViewOf(withHosts(1), [makeHostView()]), manifest).view;
 }
 
@@ -47,17 +47,13 @@ test("a renamed instance's disk is retained without force, and the plan names th
 test.each([
   ["pruned", {}],
   ["shrunk", { web: { ...APP, size: 1 } }],
-] as const)("the disks of a %s scaling group are retained from rules level 6", (_, scaling_groups) => {
-  const planAt = (level: 5 | 6) =>
-    plan(clusterWith({ scaling_groups: { web: { ...APP, size: 2 } } }, level), { scaling_groups });
-  const [older, current] = [planAt(5), planAt(6)];
+] as const)("the disks of a %s scaling group are retained", (_, scaling_groups) => {
+  const current = plan(clusterWith({ scaling_groups: { web: { ...APP, size: 2 } } }), { scaling_groups });
   expect(current.losses[0]?.text).toMatch(
     /^Instance web-\d is deleted .* for a day.* restore NAME --retained /,
   );
   expect(current.losses[0]?.identity).toEqual([`Instance is deleted with its disk (1.0 GiB). ${KEPT}`]);
   expect(current.notes).toEqual([]);
-  expect(older.losses[0]?.text).toMatch(/^Instance web-\d is deleted with its disk \(1.0 GiB\)\.$/);
-  expect(older.notes).toEqual([expect.stringContaining("erased at once")]);
 });
 
 test("the plan promises nothing for an LVM volume", () => {

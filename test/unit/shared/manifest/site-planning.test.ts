@@ -14,7 +14,6 @@ const OWN = { host: "shop.test", certificate };
 const shop = (https: unknown, others = {}) => ({
   scaling_groups: { shop: { image: "app", https }, ...others },
 });
-const atLevel = (level: 5 | 6, manifest: object) => clusterWith(manifest);
 
 function frontendsOf(view: ClusterView): readonly string[] {
   const { frontends } = planHaproxy(view, {
@@ -41,41 +40,30 @@ test.each([
     { host: ["a.test", "*.a.test"], certificate },
   ],
 ])("the site %j is stored in one form", (https, stored) => {
-  expect(sitesOf(atLevel(6, shop(https)).registry)[0]?.https).toEqual({ ...stored, redirect: true });
+  expect(sitesOf(clusterWith(shop(https)).registry)[0]?.https).toEqual({ ...stored, redirect: true });
 });
 
 test.each([
-  [6, "*.shop.test", "cannot obtain one for the wildcard"],
-  [6, "10.0.0.1", "is not a domain name"],
-  [6, "https://shop.test", "must be a host name"],
-  [6, { host: "shop.test", path: "/a }" }, "must be a path prefix"],
-  [5, "shop.test", "https without a certificate"],
-  [5, { ...OWN, path: "/api" }, "https with several names"],
-] as const)("at rules level %i, the site %j is refused", (level, https, message) => {
-  expect(() => atLevel(level, shop(https))).toThrow(message);
+  ["*.shop.test", "cannot obtain one for the wildcard"],
+  ["10.0.0.1", "is not a domain name"],
+  ["https://shop.test", "must be a host name"],
+  [{ host: "shop.test", path: "/a }" }, "must be a path prefix"],
+] as const)("the site %j is refused", (https, message) => {
+  expect(() => clusterWith(shop(https))).toThrow(message);
 });
 
 test("two sites may share a name, but not a name and a path", () => {
   const api = (https: string) => shop("shop.test/api", { api: { image: "app", https } });
-  expect(sitesOf(atLevel(6, api("shop.test")).registry)).toHaveLength(2);
-  expect(() => atLevel(6, api("shop.test/api/"))).toThrow("already serves shop.test/api");
+  expect(sitesOf(clusterWith(api("shop.test")).registry)).toHaveLength(2);
+  expect(() => clusterWith(api("shop.test/api/"))).toThrow("already serves shop.test/api");
 });
 
 describe("port 80", () => {
-  test("opens for a site from an earlier version only on request", () => {
-    const old = atLevel(5, shop(OWN));
-    Object.assign(old.registry, { level: 6 });
-    const after = (https: unknown) => frontendsOf(plan(old, shop(https)).view);
-    for (const https of [OWN, { ...OWN, path: "/a" }]) expect(after(https)).toEqual(["https 443"]);
-    for (const https of [{ ...OWN, redirect: true }, "shop.test"])
-      expect(after(https)).toEqual(["http 80", "https 443"]);
-  });
-
   test("opens for a new site, unless it declines or a group has that port", () => {
-    expect(frontendsOf(atLevel(6, shop(OWN)))).toEqual(["http 80", "https 443"]);
-    const declined = atLevel(6, shop({ ...OWN, redirect: false }));
+    expect(frontendsOf(clusterWith(shop(OWN)))).toEqual(["http 80", "https 443"]);
+    const declined = clusterWith(shop({ ...OWN, redirect: false }));
     expect(frontendsOf(plan(declined, shop(OWN)).view)).toEqual(["https 443"]);
-    expect(frontendsOf(atLevel(6, shop(OWN, { web: { image: "app", port: 80 } })))).toEqual([
+    expect(frontendsOf(clusterWith(shop(OWN, { web: { image: "app", port: 80 } })))).toEqual([
       "https 443",
       "port 80",
     ]);
@@ -83,7 +71,7 @@ describe("port 80", () => {
 });
 
 test("status names what load balancers cannot do, once for all hosts", () => {
-  const { registry } = atLevel(6, shop(OWN));
+  const { registry } = clusterWith(shop(OWN));
   const issuesWith = (report: Partial<BalancerReport>, status: "active" | "error") => {
     for (const node of registry.groupNodes.values())
       registry.groupNodes.set(node.id, { ...node, status, port: 1 });

@@ -213,8 +213,6 @@ describe("a name in uses", () => {
     expect(() => cluster(SITE, NO_HAPROXY)).toThrow("install haproxy");
   });
 
-  describe.each(["instances", "scaling_groups"])("in %s", (section) => {});
-
   test("leads each port of its target to the host's port for it", () => {
     const view = cluster(SITE);
     const instance = instanceNamed(view.registry, "db") ?? expect.unreachable();

@@ -11,7 +11,7 @@ import { cpuLimitOf, wholeVcpusOf } from "#shared/model/vcpus.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 
 /** One host with two cores, and so eight vCPUs. */
-function cluster(level: 4 | 5 = 5): ClusterView {
+function cluster(): ClusterView {
   const host = makeHostView(
     {
       systems: [

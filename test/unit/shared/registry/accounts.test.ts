@@ -123,9 +123,8 @@ describe("a write by a logged-in user", () => {
   const zone = (name: string): Command => ({ type: "zone.create", name });
 
   /** Creates a cluster with the administrator Vera and returns the envelope fields of her login. */
-  function withVera(level: number) {
+  function withVera() {
     const log = cluster();
-    log.state.level = level;
     log.must({ type: "user.create", name: VERA, role: "admin", verifier: VERIFIER });
     return { log, asked: { by: VERA, login: { uid: 2, salt: VERIFIER.salt } } };
   }
@@ -140,8 +139,8 @@ describe("a write by a logged-in user", () => {
     ],
   ];
 
-  test.each(REVOCATIONS)("is refused once the user was %s, from level 2 on", (_what, end, kind) => {
-    const { log, asked: caller } = withVera(2);
+  test.each(REVOCATIONS)("is refused once the user was %s", (_what, end, kind) => {
+    const { log, asked: caller } = withVera();
     expect(log.apply(zone("before"), { ...caller, key: "k" }).result).toMatchObject({ ok: true });
     log.must(end);
     expect(kindOf(log.apply(zone("after"), caller))).toBe(kind);
@@ -150,7 +149,7 @@ describe("a write by a logged-in user", () => {
   });
 
   test("is rejected if the user was recreated under the same name", () => {
-    const { log, asked: caller } = withVera(2);
+    const { log, asked: caller } = withVera();
     log.must({ type: "user.delete", name: VERA });
     log.must({ type: "user.create", name: VERA, role: "admin", verifier: VERIFIER });
     expect(kindOf(log.apply(zone("after"), caller))).toBe("unauthenticated");

@@ -24,7 +24,7 @@ import { backupOfJob, backupToRestore, newestUsableBackup } from "#shared/regist
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
-import { makeMember, RegistryLog } from "#test/support/registry-log.ts";
+import { makeMember } from "#test/support/registry-log.ts";
 
 const DAY = 86_400_000;
 const { state: production } = withHosts(2);
@@ -100,18 +100,14 @@ describe("a backup belongs", () => {
     expect(expiredDays(state, [backupBy(production, 1), backupBy(state, 11)], 11)).toEqual([1]);
   });
 
-  test("to a recovered cluster if a host wrote it that may have rejoined with an older version", () => {
+  test("to a cluster that 0.6.0 has recovered, if a host wrote it that had rejoined with an older version", () => {
     const old = withHosts(2).state;
-    const log = new RegistryLog(recovered(old, 10, "mixed"));
+    const state = recovered(old, 10, "mixed");
+    Object.assign(state.cluster?.ancestry ?? {}, { olderAgents: { except: HOST, untilMs: timeOf(13) } });
     const second = makeMember(2);
-    const ownerAt = (day: number, host = second.name) =>
-      ownerOfBackup(log.state, backupBy(old, day, { host }));
-    expect([ownerAt(12), ownerAt(12, HOST)]).toEqual(["other_incarnation", "other_incarnation"]);
-    const member = log.state.members.get(second.peer);
-    Object.assign(member ?? {}, { failedAt: null, tookOverAt: timeOf(11) });
-    expect([ownerAt(10.5), ownerAt(12)]).toEqual(["other_incarnation", "ancestor"]);
-    expect(log.apply({ type: "level.raise", to: 6 }, { session: 2 }).result).toMatchObject({ ok: true });
-    expect(ownerAt(12), "all agents write the new tag from level 6").toBe("other_incarnation");
+    Object.assign(state.members.get(second.peer) ?? {}, { failedAt: null, tookOverAt: timeOf(11) });
+    const ownerAt = (day: number) => ownerOfBackup(state, backupBy(old, day, { host: second.name }));
+    expect([10.5, 12, 14].map(ownerAt)).toEqual(["other_incarnation", "ancestor", "other_incarnation"]);
   });
 
   test("to the job of its own incarnation only, and is swept only there", () => {

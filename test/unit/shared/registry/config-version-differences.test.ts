@@ -11,7 +11,7 @@ import { RegistryLog } from "#test/support/registry-log.ts";
 import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Applies `count` replica sets one by one, in an order that differs from that of their keys. */
-function withSets(count: number, level: 3 | 4 = 4): RegistryLog {
+function withSets(count: number): RegistryLog {
   const log = withHosts(1);
   const uuids = Array.from({ length: count }, (_, n) => `n${(n * 7) % count}`);
   log.must({ type: "zone.create", name: "zone" });

@@ -9,7 +9,6 @@ import { endOfWait } from "#shared/registry/queries/awaited-data.ts";
 import { endedWaits, holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { stateHash } from "#shared/registry/state-hash.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
@@ -46,9 +45,7 @@ function original(): RegistryLog {
 }
 
 function recovered({ isRehearsal = false, from = original() } = {}): RegistryLog {
-  const member = makeMember(90 + (from.state.cluster?.incarnation ?? 0), {
-    software_version: versionOfLevel(6),
-  });
+  const member = makeMember(90 + (from.state.cluster?.incarnation ?? 0));
   const incarnation = (from.state.cluster?.incarnation ?? 0) + 1;
   const state = recoverState(from.state, { member, uid: 1, at: epochMs(5000), incarnation, isRehearsal });
   // A new log numbers its commands from the start.

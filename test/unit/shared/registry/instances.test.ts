@@ -148,12 +148,10 @@ test("cluster recovery leaves instances unassigned and unreleased in a new term"
 });
 
 test.for([
-  [2, "x".repeat(1024), true],
-  [2, "😀".repeat(1024), true],
-  [2, "x".repeat(1025), false],
-  [3, "x".repeat(16_384), true],
-  [3, "x".repeat(16_385), false],
-] as const)("long parameters require level 3 (%#)", ([level, text, isAccepted]) => {
+  ["😀".repeat(1024), true],
+  ["x".repeat(16_384), true],
+  ["x".repeat(16_385), false],
+] as const)("long parameters have a limit (%#)", ([text, isAccepted]) => {
   const log = withHosts(1);
   const params = { user_data: text };
   log.must(create({ wanted: "down" }));

@@ -184,18 +184,16 @@ describe("replacing a failed member", () => {
     ]);
   });
 
-  test.each([2, 3])("transfers the declared databases only from level 3: level %i", (level) => {
+  test("transfers the declared databases", () => {
     const log = cluster();
-    const software_version = "0.3.0";
-    for (const n of [1, 2, 3, 4, 5]) log.must({ type: "member.update", peer: `peer-${n}`, software_version });
     const engines = [{ uuid: "db-3", name: "db", engine: "redis" as const }];
     log.must({ type: "member.update", peer: "peer-3", engines });
     log.must({ type: "node.register", uuid: "db-3", zone_id: 1, uri: "u:1", cfg: {} });
     fail(log, 3);
-    log.must({ ...add(9, { rack_id: "rack-b", software_version }), want_uid: 3 });
-    expect(memberOf(log, "peer-9").engines).toEqual(level < 3 ? undefined : engines);
+    log.must({ ...add(9, { rack_id: "rack-b" }), want_uid: 3 });
+    expect(memberOf(log, "peer-9").engines).toEqual(engines);
     const { name } = memberOf(log, "peer-9");
-    expect(log.state.nodes.get("db-3")?.hostname === name).toBe(level >= 3);
+    expect(log.state.nodes.get("db-3")?.hostname).toBe(name);
     expect(invariantViolations(log.state)).toEqual([]);
   });
 

@@ -13,8 +13,8 @@ import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts"
 import { detectedNodes } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Creates an applied replica set with nodes a, b and c on three hosts, and a as primary. */
-function serving(rules: { readonly level?: number } = {}): RegistryLog {
-  const log = withReplicaSet(["a", "b", "c"], rules);
+function serving(): RegistryLog {
+  const log = withReplicaSet(["a", "b", "c"]);
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   return log;
 }
@@ -38,7 +38,7 @@ test("a switchover has no primary until the former one confirms its release", ()
 });
 
 test("a primary's starting position is retained until the next primary is named", () => {
-  const log = serving({ level: 3 });
+  const log = serving();
   const reportSynced = (more: object) =>
     log.must({ type: "master.synced", ...currentTerm(log), nodes: [], among: [], ...more });
   reportSynced({ began: "h:1" });
@@ -54,7 +54,7 @@ test("a primary's starting position is retained until the next primary is named"
 });
 
 test("a former write quorum outlasts a failover, until a primary reports without it", () => {
-  const log = serving({ level: 6 });
+  const log = serving();
   const reportSynced = (more: object) =>
     log.must({ type: "master.synced", ...currentTerm(log), nodes: [], among: [], ...more });
   reportSynced({ former_quorum: 2 });
@@ -77,7 +77,7 @@ test("each PostgreSQL primary gets a timeline that neither the set nor its data 
   // c has received nothing of b's timeline, and would choose the same number by itself.
   expect(timelineAfterElecting("c", "2:100")).toBe(4);
   expect(timelineAfterElecting("a", "9:100")).toBe(10);
-  expect(primary(serving({ level: 6 }))).not.toHaveProperty("timeline");
+  expect(primary(serving())).not.toHaveProperty("timeline");
 });
 
 test("a voluntary release leaves the set without a primary until the next grant", () => {
@@ -200,7 +200,7 @@ test("after a restore, only the restored node can be promoted and no replica cou
 });
 
 test("the history has the latest changes of the primary, and survives a snapshot", () => {
-  const log = serving({ level: 4 });
+  const log = serving();
   for (let n = 0; n < ROLE_CHANGES_MAX; n += 1) {
     log.must({ type: "master.release", ...currentTerm(log), next: null, version: 1, reason: `lost ${n}` });
     log.must({ type: "master.released", ...currentTerm(log), position: null, reason: "as requested" });

@@ -11,14 +11,11 @@ function add(name: string, version: number, program = "/bin/true"): CommandOf<"i
   return { type: "image.add", name, version, definition: { kind: "process", command: [program] } };
 }
 
-test.each([
-  [4, null],
-  [5, "change_refused"],
-])("at rules level %i, other contents under a removed number give %s", (level, refusal) => {
+test("a removed number is refused for other contents", () => {
   const log = withReplicaSet(["a"]);
   log.must(add("app", 1));
   log.must({ type: "image.remove", ids: ["app+1"] });
-  expect(kindOf(log.apply(add("app", 1, "/bin/false")))).toBe(refusal);
+  expect(kindOf(log.apply(add("app", 1, "/bin/false")))).toBe("change_refused");
 });
 
 test("the many releases of one image do not displace the highest number of another", () => {

@@ -8,7 +8,6 @@ import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 import { makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 import { moveInstance } from "#shared/instances/move-plans.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { versionOfLevel } from "#shared/registry/rules-level.ts";
 
 let log: RegistryLog;
 beforeEach(() => {
@@ -86,7 +85,7 @@ test("does not fall back to an instance that failed a rollout's health check", (
 });
 
 test("a moved instance avoids the host of its sibling, even if that host has the most room", () => {
-  log.must({ type: "member.add", member: makeMember(3, { software_version: versionOfLevel(4) }) });
+  log.must({ type: "member.add", member: makeMember(3) });
   log.must({ type: "member.activate", peer: "peer-3" });
   const [moved, sibling] = nodes().map(({ instance }) => log.state.instances.get(instance)) as [
     Instance,

@@ -4,7 +4,6 @@ import { balancerHostsOf, resolveVipAddress } from "#shared/scaling-groups/balan
 import { balancerOfferOf, type BalancerOffer } from "#shared/scaling-groups/balancer-hosts.ts";
 import { settingLosses } from "#shared/planner/setting-losses.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
-import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
 import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
@@ -36,14 +35,6 @@ const POLICY = { type: TYPE, spec: { type: "", version: "", properties: {} } };
 const BY_DEFAULT = makeHostView({ defaultBalancer: "10.0.0.1" });
 const BY_SETTING = makeHostView({ balancer: "10.0.0.2" });
 
-/** Returns a registry whose group got its load balancer at level 4. */
-function upgraded(): RegistryLog {
-  const log = withScalingGroup(TYPE);
-  for (const peer of log.state.members.keys())
-    log.must({ type: "member.update", peer, software_version: versionOfLevel(5) });
-  return log;
-}
-
 function reattach(log: RegistryLog): void {
   log.must({ type: "elasticcluster.detach", id: "farm", policy: "policy" });
   const vip = resolveVipAddress(clusterViewOf(log, [BY_DEFAULT, BY_SETTING]), { id: "farm" }, POLICY);
@@ -63,8 +54,8 @@ function hostsOf(log: RegistryLog): readonly string[] {
   return [...log.state.scalingGroups.values()].flatMap((cluster) => balancerHostsOf(view, cluster));
 }
 
-test("a load balancer from before the upgrade keeps its hosts through changes, until it is added again", () => {
-  const log = upgraded();
+test("a load balancer without default hosts keeps its hosts through changes, until it is added again", () => {
+  const log = withScalingGroup(TYPE);
   expect(hostsOf(log)).toEqual(["peer-2"]);
   const change = () =>
     resolveVipAddress(clusterViewOf(log, [BY_DEFAULT, BY_SETTING]), { id: "farm" }, POLICY);
@@ -75,7 +66,7 @@ test("a load balancer from before the upgrade keeps its hosts through changes, u
 });
 
 test("the refusal names the remedy", () => {
-  const log = upgraded();
+  const log = withScalingGroup(TYPE);
   const refusal = () =>
     resolveVipAddress(clusterViewOf(log, [makeHostView(), makeHostView()]), { id: "farm" }, POLICY);
   expect(refusal()).toContain("install haproxy and set balancer_listen");
@@ -92,7 +83,7 @@ test.each([
   [true, null, "0.0.0.0", false],
   [true, "off", null, false],
 ])("default hosts %s: balancer_listen from %s to %s loses clients: %s", (isDefault, from, to, isLoss) => {
-  const log = upgraded();
+  const log = withScalingGroup(TYPE);
   if (isDefault) reattach(log);
   const set = (value: string | null) =>
     log.must({ type: "settings.change", changes: [{ scope: "cluster", key: "balancer_listen", value }] });

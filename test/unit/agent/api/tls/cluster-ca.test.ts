@@ -37,7 +37,6 @@ let served: X509Certificate[];
 let renewer: CertificateRenewer;
 let authority: ClusterCa;
 
-/** Sets up a cluster at the rules level of 0.2.0 whose host has been upgraded. */
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-authority-"));
   [clock, log] = [new FakeClock(Date.now()), new RecordingLog()];
@@ -69,7 +68,6 @@ afterEach(async () => {
 const submit = async (command: Command) => (await registry.submit(command, { by: "agent" })).result;
 const useLoginKey = ({ id }: LoginKey, former: LoginKey | null) =>
   submit({ type: "login_key.use", id, instead_of: former?.id ?? null, as_of: 0 });
-const raiseLevel = () => submit({ type: "level.raise", to: 3 });
 const stored = () => registry.state.cluster?.authority;
 
 async function untilServed(count: number): Promise<X509Certificate> {
@@ -77,40 +75,34 @@ async function untilServed(count: number): Promise<X509Certificate> {
   return served[count - 1] as X509Certificate;
 }
 
-test(
-  "creates the CA when the rules level rises, and renews host certificates even without quorum",
-  SLOW,
-  async () => {
-    await renewer.start();
-    authority.start();
-    await raiseLevel();
-    const first = await untilServed(1);
-    const { publicKey } = new X509Certificate(stored()?.certificate ?? "");
-    expect([first.verify(publicKey), first.ca, renewer.maker]).toEqual([true, false, "authority"]);
-    expect(first.subjectAltName).toMatch(/^DNS:one.example, DNS:localhost, DNS:api.example, .*:10.0.0.1$/);
-    expect(first.checkHost("two.example")).toBeUndefined();
+test("creates the CA, and renews host certificates even without quorum", SLOW, async () => {
+  await renewer.start();
+  authority.start();
+  const first = await untilServed(1);
+  const { publicKey } = new X509Certificate(stored()?.certificate ?? "");
+  expect([first.verify(publicKey), first.ca, renewer.maker]).toEqual([true, false, "authority"]);
+  expect(first.subjectAltName).toMatch(/^DNS:one.example, DNS:localhost, DNS:api.example, .*:10.0.0.1$/);
+  expect(first.checkHost("two.example")).toBeUndefined();
 
-    registry.quorum = false;
-    clock.jumpWall(58 * DAY_MS);
-    await renewer.reload();
-    expect(served).toHaveLength(1);
-    clock.jumpWall(DAY_MS);
-    await clock.advance(DAY_MS);
-    const second = await untilServed(2);
-    expect([second.verify(publicKey), second.validToDate > first.validToDate]).toEqual([true, true]);
+  registry.quorum = false;
+  clock.jumpWall(58 * DAY_MS);
+  await renewer.reload();
+  expect(served).toHaveLength(1);
+  clock.jumpWall(DAY_MS);
+  await clock.advance(DAY_MS);
+  const second = await untilServed(2);
+  expect([second.verify(publicKey), second.validToDate > first.validToDate]).toEqual([true, true]);
 
-    addresses = ["10.0.0.2"];
-    await renewer.reload();
-    expect(["10.0.0.1", "10.0.0.2"].map((one) => served[2]?.checkIP(one))).toEqual([undefined, "10.0.0.2"]);
-  },
-);
+  addresses = ["10.0.0.2"];
+  await renewer.reload();
+  expect(["10.0.0.1", "10.0.0.2"].map((one) => served[2]?.checkIP(one))).toEqual([undefined, "10.0.0.2"]);
+});
 
 test(
   "encrypts the CA key with the current login key, reports a missing key and retries failures",
   SLOW,
   async () => {
     const own = await issueTestCertificate({ name: "own", ca: true, to: 30 });
-    await raiseLevel();
     await submit({ type: "authority.set", ...(await authority.createEncrypted(own)) });
     const encryptedKey = stored()?.key;
     const second = LoginKey.generate();
@@ -193,7 +185,6 @@ test.each<[string, Partial<CertificateSpec>, string]>([
 });
 
 test("an agent's stale CA update does not overwrite an administrator's change", async () => {
-  await raiseLevel();
   const set = { type: "authority.set", certificate: "made" } as const;
   await submit({ ...set, key: "first", instead_of: null });
   await submit({ ...set, key: "first", instead_of: "first", forAll: true });

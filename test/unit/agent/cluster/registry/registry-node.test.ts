@@ -364,9 +364,6 @@ describe("leadership handover", () => {
     const replicas = await RegistryCluster.form(3);
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
-    for (const { peer } of replicas.hosts)
-      await replicas.wait(leader.replica.submit({ type: "member.update", peer }, { by: "agent" }));
-    await replicas.clock.until(() => leader.replica.state.level > 1, 5000);
     const { peer } = leader;
     const flags = { promote: true, leads: false, candidate: true, answers: true };
     await replicas.wait(

@@ -22,8 +22,7 @@ function futureSnapshot(): {
 } {
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: "9.0.0" })));
-  log.must({ type: "level.raise", to: 2 });
-  const text = encodeState(log.state).replace('"level":2', '"level":9');
+  const text = encodeState(log.state).replace(`"level":${SUPPORTED_LEVEL}`, '"level":9');
   const config = { voters: ["peer-1"], outgoing: [], learners: [] } as never;
   return { meta: { index: log.state.index, term: log.state.term, config }, body: Buffer.from(text) };
 }

@@ -30,7 +30,7 @@ function reportOf(node: string): EngineReport | null {
   } as unknown as EngineReport;
 }
 
-async function start(level: number, engine: "tarantool" | "redis" = "tarantool"): Promise<void> {
+async function start(engine: "tarantool" | "redis" = "tarantool"): Promise<void> {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   registry.replace(withReplicaSet(["a", "b", "c"]).state);
@@ -60,7 +60,7 @@ async function bestCandidate(waitMs = 0): Promise<string | null> {
   return best?.obstacle === null ? best.node : null;
 }
 
-beforeEach(() => start(3));
+beforeEach(() => start());
 afterEach(() => loop[Symbol.asyncDispose]());
 
 test("records the in-sync replicas in the registry", () => {
@@ -86,7 +86,7 @@ test("drops an unresponsive replica", async () => {
 
 test("records a Redis start position once per replication id", async () => {
   await loop[Symbol.asyncDispose]();
-  await start(3, "redis");
+  await start("redis");
   const recorded = [];
   for (const position of ["h:0", "h:5", "h:9", "i:9"]) {
     nodeStates = { a: { changes: 0, position } };

@@ -37,7 +37,7 @@ async function must(...commands: Command[]): Promise<void> {
     expect((await registry.submit(command, { by: "test" })).result).toMatchObject({ ok: true });
 }
 
-async function start(nodes = "abc", level = 5): Promise<void> {
+async function start(nodes = "abc"): Promise<void> {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   const set = { promise: "safe", port: 10_000, read_port: 10_100, nodes: membersOf(nodes) } as const;
@@ -113,7 +113,7 @@ test("new replicas raise the write quorum, and end the job, only once they are r
 });
 
 test("a raised write quorum proves nothing until it has the writes from before", async () => {
-  await start("a", 6);
+  await start("a");
   const formerQuorum = () => registry.state.masters.get(SET)?.formerQuorum;
   const at = (offset: number) => ({ position: `one:${offset}` });
   await observe({ a: at(100), b: at(100), c: FULL_SYNC });
@@ -127,7 +127,7 @@ test("a raised write quorum proves nothing until it has the writes from before",
 });
 
 test("the first replicas of an idle Redis end the job only once they have a position", async () => {
-  await start("a", 6);
+  await start("a");
   const at = (offset: number) =>
     Object.fromEntries(["a", "b", "c"].map((node) => [node, { position: `one:${offset}` }]));
   await observe(at(0));

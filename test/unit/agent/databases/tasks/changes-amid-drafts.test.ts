@@ -48,7 +48,7 @@ const inClearText = (config: Configuration) => ({ ...config, nodes: config.nodes
 class Cluster {
   readonly log;
 
-  constructor(level = 6, set: Partial<CommandOf<"replicaset.create">> = {}) {
+  constructor(set: Partial<CommandOf<"replicaset.create">> = {}) {
     this.log = withReplicaSet(["a", "b", "c"], {
       hosts: 5,
 
@@ -349,7 +349,7 @@ test("scaling keeps the staged name, port and durability", async () => {
 });
 
 test("a cut-over ends the source on both sides, and publishes nothing else", async () => {
-  const cluster = new Cluster(6, { source: "old:6379" });
+  const cluster = new Cluster({ source: "old:6379" });
   cluster.stageOptions({ hz: 50 });
   await cluster.change({ cutover: { force: false } });
   expect(databaseOf(cluster.log.state, SET)).toMatchObject({ source: null });

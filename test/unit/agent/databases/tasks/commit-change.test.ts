@@ -24,7 +24,7 @@ const scaledTo = (...uuids: string[]) => ({
 });
 
 /** Sets up a replica set with nodes `a` and `b`, and a job waiting on one task. */
-function withTask(work: string, params: Record<string, unknown>, level: 4 | 6 = 4) {
+function withTask(work: string, params: Record<string, unknown>) {
   const log = withHosts(1);
   const { state } = log;
   const engines = ["a", "b", "c", "d"].map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
@@ -60,13 +60,13 @@ function withTask(work: string, params: Record<string, unknown>, level: 4 | 6 = 
   };
 }
 
-describe.each([4, 6] as const)("a host that dies after its first commit at rules level %i", (level) => {
+describe("a host that dies after its first commit", () => {
   test.each([
     ["scale up", JOIN_TASK, scaledTo("a", "b", "c", "d")],
     ["scale down", JOIN_TASK, scaledTo("a")],
     ["change", CHANGE_TASK, { ...SET, memory: 2 ** 27, new_password: true, name: "store" }],
   ])("leaves a complete %s, and the job succeeds", async (_, work, params) => {
-    const { log, runUntilFirstCommit, overdue } = withTask(work, params, level);
+    const { log, runUntilFirstCommit, overdue } = withTask(work, params);
     expect(overdue()).toBeNull();
     await expect(runUntilFirstCommit()).rejects.toThrow("the host dies");
     expect(appliedConfiguration(log.state)).toMatchObject({ version: 2, ...stagedConfiguration(log.state) });
@@ -75,7 +75,7 @@ describe.each([4, 6] as const)("a host that dies after its first commit at rules
 });
 
 test("a timed-out change of a database whose deletion is staged succeeds only by its own commit", async () => {
-  const { log, runUntilFirstCommit, overdue } = withTask(CHANGE_TASK, { ...SET, memory: 2 ** 27 }, 6);
+  const { log, runUntilFirstCommit, overdue } = withTask(CHANGE_TASK, { ...SET, memory: 2 ** 27 });
   log.must({ type: "replicaset.delete", uuid: "s" });
   log.must({ type: "sharding.change" });
   expect(overdue()).toBeNull();
@@ -83,43 +83,9 @@ test("a timed-out change of a database whose deletion is staged succeeds only by
   expect(overdue()?.ok).toBe(true);
 });
 
-test.each([4, 6] as const)(
-  "a rejected command rolls back the whole change at rules level %i",
-  async (level) => {
-    const { log, runUntilFirstCommit, overdue } = withTask(
-      JOIN_TASK,
-      scaledTo("a", "b", "c", "unknown"),
-      level,
-    );
-    const before = stagedConfiguration(log.state);
-    await expect(runUntilFirstCommit()).rejects.toThrow("node_not_discovered");
-    expect([stagedConfiguration(log.state), overdue()]).toEqual([before, null]);
-  },
-);
-
-test.each([{ type: "zone.create", name: "other" }, { type: "node.update" }])(
-  "a transaction cannot hold %j",
-  (command) => {
-    const { log } = withTask(CHANGE_TASK, SET);
-    expect(() => log.must({ type: "replicaset.transact", commands: [command] } as Command)).toThrow("bad_");
-  },
-);
-
-test("the first databases of a cluster can be created at the same time, although each creates the default zone", async () => {
-  const log = withHosts(1);
-  const engines = ["a", "b"].map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
-  log.must({ type: "member.update", peer, engines });
-  const commit = async (command: Command) => {
-    if (command.type !== "zone.create") throw new Error("about to commit the set");
-    return { result: log.apply(await Promise.resolve(command)).result };
-  };
-  const { taskHandlers } = new ReplicaSetCreator({
-    registry: { state: log.state, submit: commit },
-    logins: PLAINTEXT_LOGINS,
-  } as never);
-  const task = { job: 1, signal: new AbortController().signal, appendLog: () => {} };
-  const join = (uuid: string) =>
-    taskHandlers.find(({ name }) => name === JOIN_TASK)?.execute({ ...task, params: scaledTo(uuid) });
-  const outcomes = await Promise.allSettled([join("a"), join("b")]);
-  expect(outcomes).toMatchObject(engines.map(() => ({ reason: { message: "about to commit the set" } })));
+test("a rejected command rolls back the whole change", async () => {
+  const { log, runUntilFirstCommit, overdue } = withTask(JOIN_TASK, scaledTo("a", "b", "c", "unknown"));
+  const before = stagedConfiguration(log.state);
+  await expect(runUntilFirstCommit()).rejects.toThrow("node_not_discovered");
+  expect([stagedConfiguration(log.state), overdue()]).toEqual([before, null]);
 });

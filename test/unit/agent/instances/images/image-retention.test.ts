@@ -17,14 +17,10 @@ const add = (name: string, version: number, isApplied = true): Command => ({
   definition: { kind: "process", command: ["/bin/true"] },
   ...(isApplied && { expires: true }),
 });
-const retention = (value: string): Command => ({
-  type: "settings.change",
-  changes: [{ scope: "cluster", key: "image_retention", value }],
-});
 const range = (from: number, to: number) => Array.from({ length: to - from + 1 }, (_, i) => from + i);
 
 /** Starts a leader whose image `app` has the versions 1 to 16. The first was added by hand, before any upgrade. */
-async function start({ level = 6, unreached = [] as string[], backedUp = [] as string[] } = {}) {
+async function start({ unreached = [] as string[], backedUp = [] as string[] } = {}) {
   const api = new FakeApi();
   const { registry, membership, clock, log } = api;
   await api.createCluster({ host: "a" });

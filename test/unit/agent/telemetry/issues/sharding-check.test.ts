@@ -153,7 +153,6 @@ describe("where no node reports on vshard", () => {
 
   test.each([
     ["there is no application and no role", () => changeTopology(api, NO_APPLICATION)],
-    ["the agent is older than 0.5", () => changeHost({ software_version: "0.4.0" })],
     ["no host declares the nodes", () => changeHost({ engines: [] })],
   ])("nothing is listed if %s", async (_what, arrange) => {
     arrange();

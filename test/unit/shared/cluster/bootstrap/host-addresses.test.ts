@@ -26,7 +26,7 @@ const own = (...texts: readonly string[]) => ({
   meshAddrs: [],
 });
 
-function clusterAt(addr: string, level = 6) {
+function clusterAt(addr: string) {
   const log = withReplicaSet(["a", "b"], {
     nodeOf: (uuid) => (uuid === "a" ? { uri: `${addr}:20000` } : {}),
   });
@@ -88,11 +88,6 @@ test.each([
   const meshAddrs = ["10.0.2.15", "10.0.0.1"].map((address) => `/ip4/${address}/tcp/9444`);
   log.must(settleGuess(log.state, { ...own(), meshAddrs }, source));
   expect([log.state.members.get(PEER)?.addr, firstJoinedAddress(log.state, PEER)]).toEqual([addr, null]);
-});
-
-test("workloads follow only a change of address at rules level 6", () => {
-  const indexes = [5, 6].map((level) => clusterAt("10.0.0.3", level).state.members.get(PEER)?.addrIndex);
-  expect(indexes).toEqual([undefined, expect.any(Number)]);
 });
 
 test("an address is taken until its member has failed, unless it is a loopback address", () => {

@@ -92,14 +92,13 @@ test.each<[string, string | undefined, string | undefined, string | null]>([
 
 const DB = { uuid: "db-1", name: "main", engine: "tarantool" } as const;
 
-test.each<[string, Partial<Member>, Partial<OwnMemberFacts>, number, object | null]>([
-  ["added", {}, { engines: [DB] }, 2, { engines: [DB] }],
-  ["still none", {}, { engines: [] }, 2, null],
-  ["unchanged", { engines: [DB] }, { engines: [{ ...DB }] }, 2, null],
-  ["renamed", { engines: [DB] }, { engines: [{ ...DB, name: "b" }] }, 2, { engines: [{ ...DB, name: "b" }] }],
-  ["removed", { engines: [DB] }, {}, 2, { engines: [] }],
-  ["skipped at rules level 1", {}, { engines: [DB] }, 1, null],
-])("announces changes to the declared engines: %s", (_what, recorded, own, level, expected) => {
+test.each<[string, Partial<Member>, Partial<OwnMemberFacts>, object | null]>([
+  ["added", {}, { engines: [DB] }, { engines: [DB] }],
+  ["still none", {}, { engines: [] }, null],
+  ["unchanged", { engines: [DB] }, { engines: [{ ...DB }] }, null],
+  ["renamed", { engines: [DB] }, { engines: [{ ...DB, name: "b" }] }, { engines: [{ ...DB, name: "b" }] }],
+  ["removed", { engines: [DB] }, {}, { engines: [] }],
+])("announces changes to the declared engines: %s", (_what, recorded, own, expected) => {
   const command = nextMemberUpdate({ ...RECORD, ...recorded }, { ...OWN, ...own });
   expect(command).toEqual(expected === null ? null : { ...UPDATE, ...expected });
 });

@@ -22,10 +22,9 @@ test.each([
 });
 
 test.each([
-  [6, null, { port: null, private_port: true }],
-  [6, 10_000, { port: 10_000 }],
-  [5, null, { port: null }],
-])("at rules level %i, a new database with the port %s has %j", (level, port, fields) => {
+  [null, { port: null, private_port: true }],
+  [10_000, { port: 10_000 }],
+])("a new database with the port %s has %j", (port, fields) => {
   expect(portFieldsOf(port)).toEqual(fields);
 });
 

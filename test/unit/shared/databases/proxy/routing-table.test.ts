@@ -15,8 +15,7 @@ function makeFixture({
   engine = "redis",
   promise: durability,
   port = 10_000,
-  level = 4,
-}: { engine?: EngineKind; promise?: "safe"; port?: number; level?: number } = {}) {
+}: { engine?: EngineKind; promise?: "safe"; port?: number } = {}) {
   const log = withReplicaSet(NODES, { engine });
   const nodes = NODES.map((uuid, i) => (i === 0 ? { uuid, master: true } : { uuid }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, port, ...(durability && { promise: durability }) });
@@ -137,7 +136,6 @@ test.each([
 
 test.each([
   [{ promise: "safe" }, true],
-  [{ promise: "safe", level: 3 }, false],
   [{ promise: "safe", port: 3301 }, false],
   [{}, false],
 ] as const)("blocks direct writes and checks disks only if all proxies can confirm writes: %j", (set, is) => {
@@ -146,10 +144,10 @@ test.each([
   expect(routes()[0]?.peers?.map(({ host }) => host)).toEqual(is ? ["b", "c"] : undefined);
 });
 
-test.each([3, 4])("creates the read-only user only from rules level 4: level %i", (level) => {
-  const { log } = makeFixture({ engine: "tarantool", level });
+test("a read port gets the read-only user", () => {
+  const { log } = makeFixture({ engine: "tarantool" });
   const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
   log.must({ type: "config.apply" });
-  expect(assignmentOf(log.state, "a")?.desiredState("a")?.replicaSet?.hasReadPort ?? false).toBe(level === 4);
+  expect(assignmentOf(log.state, "a")?.desiredState("a")?.replicaSet?.hasReadPort).toBe(true);
 });

@@ -29,11 +29,7 @@ const OTHER = "2d1bc8a5-0c55-4f0e-9a4c-3f5a2c6e7b02";
 /** Builds a shard with the nodes a and b, and a second replica set with the node c. */
 function twoSets(
   second: Partial<CommandOf<"replicaset.create">> = {},
-  {
-    level = 5,
-    engine = "tarantool",
-    isSharded = true,
-  }: { level?: number; engine?: EngineKind; isSharded?: boolean } = {},
+  { engine = "tarantool", isSharded = true }: { engine?: EngineKind; isSharded?: boolean } = {},
 ) {
   const log = withReplicaSet(["a", "b"], { nodeOf: (uuid) => ({ user: `${uuid}:secret` }) });
   log.must({ type: "member.update", peer: "peer-3", engines: [{ uuid: "c", name: "c", engine }] });
@@ -86,8 +82,7 @@ describe("roles", () => {
     const log = twoSets();
     log.must({ type: "router.assign", uuid: "c" });
     log.must({ type: "config.apply" });
-    log.must({ type: "replicaset.delete", uuid: OTHER });
-    log.must({ type: "config.apply" });
+    log.must({ type: "database.change", uuid: OTHER, replicas: [] });
     expect(appliedConfiguration(log.state)?.routers).toEqual([]);
   });
 });

@@ -4,7 +4,6 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { databaseNamed, databaseOf } from "#shared/registry/queries/databases.ts";
-import { versionOfLevel } from "#shared/registry/rules-level.ts";
 
 /** Returns the settings of a set whose first node alone has `cfg`. The hosts in `lost` no longer run their nodes. */
 function specOf(engine: EngineKind, cfg: Record<string, unknown>, lost: readonly string[] = []) {
@@ -54,11 +53,4 @@ test("finds no unknown database, and takes no UUID for a name", () => {
   expect(databaseOf(emptyState(), "none")).toBeUndefined();
   const { state } = withReplicaSet(["a"], { set: { name: "shop" } });
   expect([databaseNamed(state, "shop")?.id, databaseNamed(state, SET)]).toEqual([SET, undefined]);
-});
-
-test("a replica set that was applied before rules level 3 has the uid that this level gave it", () => {
-  const log = withReplicaSet(["a"]);
-  for (const peer of log.state.members.keys())
-    log.must({ type: "member.update", peer, software_version: versionOfLevel(3) });
-  expect(databaseOf(log.state, SET)?.uid).toBe(1);
 });

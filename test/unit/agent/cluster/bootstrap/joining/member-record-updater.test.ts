@@ -113,8 +113,6 @@ test("renames the member and its nodes after a hostname change, unless the name 
   name = "db1.example.com";
   announcer.start();
   await clock.until(() => status() === "active");
-  await clock.advance(60_000);
-  expect(memberName()).toBe(`name-of-${PEER}`); // Rules level 1 does not support renames.
   await clock.until(() => memberName() === name);
   expect(registry.state.nodes.get(node.uuid)).toMatchObject({ hostname: name, name: "db1" });
 

@@ -2,31 +2,30 @@ import { expect, test } from "vitest";
 
 import { SessionNumber } from "#agent/cluster/registry/state/command-session-number.ts";
 
-const stateWithSession = (level: number, session: number) => ({
-  level,
+const stateWithSession = (session: number) => ({
   sessions: new Map([["peer-1", { session, ack: 1, results: new Map() }]]),
 });
 
-test("from level 2 has a random part, since a rolled-back disk repeats start counts", () => {
+test("has a random part, since a rolled-back disk repeats start counts", () => {
   const [one, other] = [0.25, 0.5].map((random) =>
-    new SessionNumber(4, random).next(stateWithSession(2, 3), "peer-1"),
+    new SessionNumber(4, random).next(stateWithSession(3), "peer-1"),
   );
   expect([one, other]).toEqual([4.25 * 2 ** 20, 4.5 * 2 ** 20]);
 });
 
-test("stays constant during a run across level and cluster changes", () => {
+test("stays constant during a run across cluster changes", () => {
   const number = new SessionNumber(4, 0.5);
   expect(number.chosen).toBeNull();
   expect(
-    [stateWithSession(1, 3), stateWithSession(2, 4), stateWithSession(1, 0)].map((state) =>
+    [stateWithSession(3), stateWithSession(4), stateWithSession(0)].map((state) =>
       number.next(state, "peer-1"),
     ),
-  ).toEqual([4, 4, 4]);
-  expect(number.chosen).toBe(4);
+  ).toEqual(Array(3).fill(4.5 * 2 ** 20));
+  expect(number.chosen).toBe(4.5 * 2 ** 20);
 });
 
 test("exceeds the session numbers of other runs in the registry", () => {
   const number = new SessionNumber(4, 0);
-  expect(number.next(stateWithSession(1, 4), "peer-1")).toBe(5);
-  expect(number.next(stateWithSession(1, 9), "peer-1")).toBe(10);
+  expect(number.next(stateWithSession(4), "peer-1")).toBe(5);
+  expect(number.next(stateWithSession(9), "peer-1")).toBe(10);
 });
