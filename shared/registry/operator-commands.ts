@@ -1,5 +1,5 @@
 // The commands that the registry accepts from an operator, directly or in the operator's jobs. A new command is closed
-// to operators until it is listed here. The rows of released commands are rules, and never change.
+// to operators until it is listed here.
 
 /** Maps the part of a command's type before the dot to the parts after it. */
 const VERBS: Readonly<Record<string, string>> = {
@@ -17,7 +17,7 @@ const VERBS: Readonly<Record<string, string>> = {
   member: "activate update configure set_failed assign_role set_host_parameters",
   node: "register update unregister",
   rehearsal: "start",
-  replicaset: "create update reserve_uid delete set_master add_node transact abandon",
+  replicaset: "create update reserve_uid delete set_master add_node abandon",
   router: "assign release",
   run: "request stop",
   scalinggroup: "resize restart recover request_move finish_move",

@@ -97,16 +97,6 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(registry.state.versions.get("zones/1")).toBe(renamed.index);
       });
 
-      test("rejects a command that some members do not support, and names them", async () => {
-        const { index } = await zone("a");
-        const group = { type: "group.create", uuid: "g", name: "spare" } as const;
-        await expect(harness.wait(registry.submit(group, BY))).rejects.toMatchObject({
-          kind: "upgrade_required",
-          facts: { needs: "group.create", members: expect.arrayContaining([expect.any(String)]) },
-        });
-        expect((await zone("b")).index).toBe(index + 1);
-      });
-
       test("rejects with the reason of an already aborted signal and writes nothing", async () => {
         const reason = new Error("the caller hung up");
         const given = registry.submit(

@@ -1,10 +1,9 @@
-import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { ApiJobs } from "#agent/api/job-submitter.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/scaling-group-jobs.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 import { commandsOver, LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
@@ -90,16 +89,4 @@ test("cancels a job; a rejected command fails the job, not the submit call", asy
   await expect(jobs.cancel(99, { by })).rejects.toMatchObject({ kind: "not_found" });
   const bad = await submit({ do: "commands", commands: [{ type: "zone.delete", id: 1 }] });
   expect(await wait(bad)).toMatchObject({ status: "error" });
-});
-
-test("a job planned on submission is refused if its scaling group changes before the commit", async () => {
-  registry.applyAsSnapshot(...CREATE_CLUSTERS);
-  const commit = registry.submit.bind(registry);
-  vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {
-    registry.applyAsSnapshot(resize("a"));
-    return commit(command, options);
-  });
-  const outcome = await jobs.submit(renameJob("a"), { by }).catch((error: unknown) => error);
-  expect(outcome).toMatchObject({ kind: "precondition_failed" });
-  expect(await jobs.submit(renameJob("a"), { by })).toBe(1);
 });

@@ -380,7 +380,7 @@ test("promotes a moved database only after its lease on the old host expires", a
   expect(primary()).toMatchObject({ node: "a", host: "peer-3" });
 });
 
-test("moves primaries off a drained host until it is back in service", async () => {
+test("moves primaries off a drained host, and not back", async () => {
   const role = (name: "drained" | "regular") =>
     log.must({
       type: "member.assign_role",
@@ -400,12 +400,11 @@ test("moves primaries off a drained host until it is back in service", async () 
   await run(3000);
   expect(primary()).toMatchObject({ node: null, former: "a", next: "b" });
   log.must({ type: "master.released", replicaset: SET, term: primary()?.term ?? 0, position: '{"1":9}' });
-  log.must({ type: "config.apply" });
   await run(70_000);
   expect(primary()?.node).toBe("b");
   role("regular");
   await run(3000);
-  expect(primary()).toMatchObject({ node: null, former: "b", next: "a" });
+  expect(primary()).toMatchObject({ node: "b" });
 });
 
 test("retries a failed commit", async () => {

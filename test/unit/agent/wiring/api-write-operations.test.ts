@@ -19,8 +19,8 @@ class RecordingRegistry extends LocalRegistry {
   }
 }
 
-const ALICE = { name: "alice", role: "admin" } as const;
-const LOGIN = { uid: 7, salt: "c2FsdA==" };
+const ALICE = { name: "admin@example.com", role: "admin" } as const;
+const LOGIN = { uid: 1, salt: "c2FsdA==" };
 const { signal } = new AbortController();
 
 let registry: RecordingRegistry;
@@ -65,18 +65,18 @@ describe("submitting a registry command", () => {
     const { index, result } = await commands.submit(command, { by: ALICE });
     expect(result).toMatchObject({ ok: true });
     expect(index).toBe(registry.state.index);
-    expect(registry.submitOptions).toStrictEqual([{ by: "alice" }]);
+    expect(registry.submitOptions).toStrictEqual([{ by: ALICE.name }]);
   });
 
   test("forwards all request options", async () => {
     const expectation = { topic: "zones", id: "", version: 0 } as const;
     await commands.submit(command, { by: ALICE, key: "k", expect: expectation, signal });
-    expect(registry.submitOptions).toStrictEqual([{ by: "alice", key: "k", expect: expectation, signal }]);
+    expect(registry.submitOptions).toStrictEqual([{ by: ALICE.name, key: "k", expect: expectation, signal }]);
   });
 
   test("forwards the caller's login", async () => {
     await commands.submit(command, { by: { ...ALICE, login: LOGIN } });
-    expect(registry.submitOptions).toStrictEqual([{ by: "alice", login: LOGIN }]);
+    expect(registry.submitOptions).toStrictEqual([{ by: ALICE.name, login: LOGIN }]);
   });
 
   test("throws if the registry rejects the command", async () => {
@@ -93,8 +93,8 @@ test("creates a join token with the caller's name and idempotency key", async ()
   const spec = { ttlMs: 60_000, note: "rack b" };
   const { id, token } = await commands.createToken(spec, { by: ALICE, key: "k" });
   expect(token).toMatch(/^muster1\./);
-  expect(registry.state.tokens.get(id)).toMatchObject({ note: "rack b", createdBy: "alice" });
-  expect(registry.submitOptions).toStrictEqual([{ by: "alice", key: "k" }]);
+  expect(registry.state.tokens.get(id)).toMatchObject({ note: "rack b", createdBy: ALICE.name });
+  expect(registry.submitOptions).toStrictEqual([{ by: ALICE.name, key: "k" }]);
 });
 
 test("passes the caller and force flag to leave and remove", async () => {
@@ -102,8 +102,8 @@ test("passes the caller and force flag to leave and remove", async () => {
   await commands.removeMember("peer-2", { by: ALICE, key: "k", force: true });
   expect(await commands.yieldIncarnation()).toMatchObject({ to: 2 });
   expect(calls).toStrictEqual([
-    ["leave", { by: "alice", force: false, signal }],
-    ["remove", "peer-2", { by: "alice", key: "k", force: true }],
+    ["leave", { by: ALICE.name, force: false, signal }],
+    ["remove", "peer-2", { by: ALICE.name, key: "k", force: true }],
     ["yieldIncarnation"],
   ]);
 });

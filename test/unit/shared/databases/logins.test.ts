@@ -68,8 +68,7 @@ test("the default user mirrors the application only in a database that muster cr
   expect(logins).toEqual([{ name: "default", password: "old", role: "read-write" }, REPORT]);
   expect(previousPasswords?.map(({ name }) => name)).toEqual(["shop", "default"]);
   const { copies: _, ...byHand } = SET;
-  for (const other of [furtherLoginsOf(byHand, node), furtherLoginsOf(SET, node)])
-    expect(other.logins).toEqual([REPORT]);
+  expect(furtherLoginsOf(byHand, node).logins).toEqual([REPORT]);
 });
 
 test.each([

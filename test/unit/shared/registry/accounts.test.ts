@@ -46,6 +46,7 @@ describe("users", () => {
       passwordAt: 700,
       displayName: "Vera",
       emailAlerts: false,
+      from: [{ by: "agent", at: 700 }],
     });
   });
 
@@ -77,7 +78,12 @@ describe("users", () => {
     log.must({ type: "user.create", name: "vera", role: "viewer", verifier: VERIFIER });
     const before = log.state.users.get("vera");
     log.apply({ type: "user.update", name: "vera", role: "admin", email_alerts: true }, { at: 800 });
-    expect(log.state.users.get("vera")).toEqual({ ...before, role: "admin", emailAlerts: true });
+    expect(log.state.users.get("vera")).toEqual({
+      ...before,
+      role: "admin",
+      emailAlerts: true,
+      from: [{ by: "agent", at: 800 }],
+    });
     const verifier = { ...VERIFIER, salt: "bmV3" };
     log.apply({ type: "user.update", name: "vera", verifier }, { at: 900 });
     expect(log.state.users.get("vera")).toMatchObject({ verifier, passwordAt: 900, role: "admin" });
@@ -296,7 +302,12 @@ describe("cluster and member configuration", () => {
     for (const [field, value] of Object.entries(passed)) {
       log.must({ type: "member.configure", peer: "peer-1", [field]: value });
     }
-    expect(log.state.members.get("peer-1")).toEqual({ ...before, ...passed });
+    expect(log.state.members.get("peer-1")).toEqual({
+      ...before,
+      ...passed,
+      addrIndex: expect.any(Number),
+      changedAt: log.state.at,
+    });
     expect(log.apply({ type: "member.configure", peer: "peer-1", ...passed }).changes).toEqual([]);
     expect(kindOf(log.apply({ type: "member.configure", peer: "peer-9" }))).toBe("member_not_found");
   });

@@ -87,6 +87,8 @@ test("keeps the recovering host active, marks others failed and removes first-ti
   expect(state.members.get("peer-1")).toEqual({
     ...copy.members.get("peer-1"),
     addr: "10.9.9.9",
+    addrIndex: state.index,
+    changedAt: undefined,
     software_version: "7",
   });
   expect([...state.tombstones]).toEqual([...copy.tombstones, ["peer-4", state.index]]);

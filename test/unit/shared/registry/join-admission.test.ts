@@ -153,6 +153,9 @@ describe("replacing a failed member", () => {
       addedAt: 900,
       failedAt: null,
       tookOverAt: 900,
+      changedAt: 900,
+      addrIndex: log.state.index,
+      from: [{ by: "agent", at: 900 }],
     });
     expect(new Map(log.state.nodes)).toEqual(
       new Map([
@@ -479,6 +482,8 @@ test("drops unknown and protected member fields sent by a host", () => {
     addedAt: expect.any(Number) as number,
     failedAt: null,
     max_listeners: 3,
+    changedAt: log.state.at,
+    from: [{ by: "agent", at: expect.any(Number) }],
   });
 });
 

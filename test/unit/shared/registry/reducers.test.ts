@@ -312,12 +312,14 @@ describe("cluster.create", () => {
       license: "",
       dnsSuffixes: [],
       trustedCa: "",
+      changedAt: 77,
     });
     expect(log.state.members.get("peer-1")).toEqual({
       ...makeMember(1),
       uid: 1,
       status: "active",
       addedAt: 77,
+      changedAt: 77,
       failedAt: null,
     });
     expect(log.state.users.get("admin@example.com")).toEqual({
@@ -401,6 +403,8 @@ describe("members", () => {
       uid: 4,
       status: "joining",
       addedAt: 900,
+      changedAt: 900,
+      from: [{ by: "agent", at: 900 }],
       failedAt: null,
     });
   });
@@ -418,6 +422,9 @@ describe("members", () => {
       addedAt,
       failedAt: null,
       tookOverAt: 10,
+      changedAt: 10,
+      addrIndex: 10,
+      from: [{ by: "agent", at: 10 }],
     });
   });
 

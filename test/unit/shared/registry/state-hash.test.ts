@@ -44,7 +44,7 @@ describe("the hash of a state", () => {
     const log = populatedLog();
     log.must({ type: "node.update", uuid: "uuid-1", cfg: { z: "ü 𝄞 \ud834", a: [1.5, { c: null, b: -0 }] } });
     log.must({ type: "node.update", uuid: "uuid-1", user: "u", repl_user: "r" });
-    expect(stateHash(log.state)).toBe("5dbdcb14163fe0a5");
+    expect(stateHash(log.state)).toBe("d0ef1b89d96df5be");
   });
 
   test("changes with every entry, including rejected ones", () => {
@@ -61,7 +61,7 @@ describe("the hash of a state", () => {
     const [a, b] = [populatedLog(), populatedLog()];
     expect(stateHash(a.state)).toBe(stateHash(b.state));
     a.apply({ type: "zone.delete", id: 9 });
-    b.apply({ type: "zone.delete", id: 8 });
+    b.apply({ type: "zone.delete", id: "nine" });
     expect(stateHash(a.state)).not.toBe(stateHash(b.state));
   });
 

@@ -40,11 +40,11 @@ let backupResponse: { status: number; body: string | Buffer; digest?: string; br
 function state(): RegistryState {
   const log = new RegistryLog();
   log.must({
-    ...makeCluster(makeMember(1, { rack_id: "a", software_version: "0.2.0" })),
+    ...makeCluster(makeMember(1, { rack_id: "a" })),
     license: LOGIN,
   } as never);
   const uuid = "00000000-0000-4000-8000-000000000002";
-  log.must({ type: "member.add", member: makeMember(2, { uuid, software_version: "0.2.0" }) });
+  log.must({ type: "member.add", member: makeMember(2, { uuid }) });
   log.must({ type: "member.activate", peer: "peer-2" });
   log.must({ type: "member.set_failed", peer: "peer-2", failed: true });
   log.must({ type: "cluster.configure", automatic_failover: false });

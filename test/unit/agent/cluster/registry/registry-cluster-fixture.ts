@@ -83,10 +83,10 @@ export class RegistryCluster {
     return replicas;
   }
 
-  async createCluster(): Promise<Host> {
+  async createCluster(create = makeCluster): Promise<Host> {
     const host = await this.#addHost(1);
     await this.wait(host.replica.create(identity(1)));
-    const created = await this.write(host, makeCluster(makeMember(1, { peer: host.peer })));
+    const created = await this.write(host, create(makeMember(1, { peer: host.peer })));
     if (!created.result.ok) throw new Error("the cluster was not created");
     return host;
   }

@@ -16,7 +16,7 @@ test("does not mutate its inputs from promotion to demotion", () => {
   const set = { replicaset: SET, version: 1 };
   log.must({ type: "master.grant", ...set, term: 0, node: "a", position: null });
   const term = log.state.masters.get(SET)?.term ?? 0;
-  const report = { position: '{"1":9}', takesWrites: true };
+  const report = { position: '{"1":9}', takesWrites: true, replication: [] };
   const phases = new Set<string>();
   let state = INITIAL_STATE;
   let events: Event[] = [{ type: "started" }];

@@ -101,7 +101,7 @@ test("skips ports in use on any host", () => {
   const { liveness, report } = host([]);
   const other = { liveness, report: report && { ...report, takenPorts: [10_000, 20_000, 20_001] } };
   const { steps } = createDatabaseSteps(clusterViewOf(log, [host(["redis"]), host(["redis"]), other]), SPEC);
-  const ports = steps.flatMap((step) => (step.do === "hosts" ? [step.tasks[0]?.params["port"]] : []));
+  const ports = steps.flatMap((step) => (step.do === "hosts" ? (step.tasks[0]?.params["port"] ?? []) : []));
   expect(ports).toEqual([20_002, 10_001]);
 });
 
@@ -112,7 +112,7 @@ test("concurrently created databases get different ports", () => {
   const spec = databaseJobSpec({ what: "create_database", set: SPEC }, "shop");
   log.must(jobCommand({ ...spec, ops: [{ name: "X", params: {}, steps: plan.steps }] }, { name: "a" }));
   const portsOf = ({ steps }: typeof plan) =>
-    steps.flatMap((step) => (step.do === "hosts" ? step.tasks[0]?.params["port"] : []));
+    steps.flatMap((step) => (step.do === "hosts" ? (step.tasks[0]?.params["port"] ?? []) : []));
   expect(portsOf(plan)).toEqual([20_000, 10_000]);
   expect(portsOf(createDatabaseSteps(clusterView, { ...SPEC, name: "other" }))).toEqual([20_001, 10_001]);
   expect(

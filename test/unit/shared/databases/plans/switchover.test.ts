@@ -40,11 +40,13 @@ test("the primary's host switches over to the best or the named replica", () => 
 test("excludes a disabled or priority-0 replica and reports why", () => {
   const log = makeReplicaSet();
   log.must({ type: "node.update", uuid: "b", cfg: { "replica-priority": 0 } });
+  log.must({ type: "config.apply" });
   expect(planned(log)).toEqual([["peer-1", ["c"]]]);
   expect(planned(log, "b")).toBe(
     "the replica on tnt2.public.i cannot be promoted: its replica-priority is 0",
   );
   log.must({ type: "replicaset.add_node", uuid: SET, node: "c", off: true });
+  log.must({ type: "config.apply" });
   expect(planned(log)).toBe(
     "the replica on tnt2.public.i cannot be promoted: its replica-priority is 0; the replica on tnt3.public.i is disabled",
   );

@@ -64,6 +64,7 @@ test("naming an unnamed database also assigns a port", () => {
   expect(planned(log, { name: "shop" })).toMatchObject({ change: { name: "shop", port: 10_000 } });
   const nodes = [{ uuid: "a", master: true }, { uuid: "b" }, { uuid: "c" }];
   log.must({ type: "replicaset.update", uuid: SET, nodes, name: "shop", port: 10_000 });
+  log.must({ type: "config.apply" });
   const renamed = planned(log, { name: "store" });
   expect(renamed).toMatchObject({ change: { name: "store" } });
   expect(renamed).not.toHaveProperty("change.port");
@@ -88,6 +89,7 @@ test("rejects an invalid change with a reason before modifying anything", () => 
 test("a higher memory limit for Redis warns if the larger replica buffer does not fit", () => {
   const log = makeReplicaSet();
   log.must({ type: "node.update", uuid: "a", cfg: { maxmemory: 1024 * MIB } });
+  log.must({ type: "config.apply" });
   const facts = makeFacts({ static: { memory_total: 4096 * MIB }, live: { memory_free: 2000 * MIB } });
   const hosts = [{ liveness: "alive", report: { facts } } as const];
   expect(planned(log, { memory: 2048 * MIB }, hosts)).toHaveProperty(
@@ -118,10 +120,12 @@ test("rejects combining safe mode with options that weaken durability, in either
   const log = makeReplicaSet();
   const safe = { promise: "safe", port: 10_000 } as const;
   log.must({ type: "node.update", uuid: "a", cfg: { appendonly: "no" } });
+  log.must({ type: "config.apply" });
   expect(planned(log, safe)).toMatch(/value of appendonly/);
   expect(planned(log, { ...safe, options: { appendonly: null } })).toHaveProperty("asked");
   expect(planned(log, { options: { appendfsync: "everysec" } })).toHaveProperty("asked");
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], ...safe });
+  log.must({ type: "config.apply" });
   expect(planned(log, { options: { appendfsync: "everysec" } })).toMatch(/value of appendfsync/);
   expect(planned(log, { options: { appendfsync: "always" } })).toHaveProperty("asked");
 });

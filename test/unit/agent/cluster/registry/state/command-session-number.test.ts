@@ -25,7 +25,7 @@ test("stays constant during a run across cluster changes", () => {
 });
 
 test("exceeds the session numbers of other runs in the registry", () => {
-  const number = new SessionNumber(4, 0);
+  const number = new SessionNumber(0, 0);
   expect(number.next(stateWithSession(4), "peer-1")).toBe(5);
   expect(number.next(stateWithSession(9), "peer-1")).toBe(10);
 });

@@ -19,7 +19,7 @@ function createStateMachine(onResponse: OnResponse = () => undefined): StateMach
       onResponse,
       onApplied: () => undefined,
     },
-    { self: "peer-1", session: new SessionNumber(1, 0) },
+    { self: "peer-1", session: new SessionNumber(0, 0) },
   );
 }
 
