@@ -54,7 +54,7 @@ export class ReplicaMover implements AsyncDisposable {
     return this.#loop[Symbol.asyncDispose]();
   }
 
-  /** The host's address, if it has changed since the cluster reached rules level 6. */
+  /** The host's address, if it has changed. */
   get #address(): string | null {
     const member = this.#deps.registry.state.members.get(this.#deps.self);
     return member?.addrIndex === undefined ? null : member.addr;

@@ -213,8 +213,7 @@ function contentOf(disks: Instance["disks"]): string {
 
 function retention(instance: Instance, wayBack?: string): string {
   if (DISK_TEMPLATES[instance.diskTemplate].inVolumes) return "The previous data is not kept.";
-  const isRestorable = wayBack !== undefined;
-  return `The previous files stay on the host for a day, if there is free space.${isRestorable ? `${WAY_BACK} ${wayBack}.` : ""}`;
+  return `The previous files stay on the host for a day, if there is free space.${wayBack === undefined ? "" : `${WAY_BACK} ${wayBack}.`}`;
 }
 
 function restoreCommand(instance: string, id: string, disk?: string): string {

@@ -23,8 +23,7 @@ export function isPreparable(
   { images }: Pick<RegistryState, "images">,
   { kind, system: image }: Pick<Instance, "kind" | "system">,
 ): boolean {
-  if (kind === "container") return true;
-  return images.get(image)?.definition.file !== undefined;
+  return kind === "container" || images.get(image)?.definition.file !== undefined;
 }
 
 /** Has an instance's own host prepare its next image. */

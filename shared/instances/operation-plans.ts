@@ -174,8 +174,7 @@ export function reinstallInstance(
   const { uuid } = instance;
   const refusal = imageChangeRefusal(view, instance, changes);
   if (refusal !== null) return refusal;
-  const keep = { keep_data: true } as const;
-  const reinstall: Command = { type: "instance.reinstall", uuid, ...changes, ...keep };
+  const reinstall: Command = { type: "instance.reinstall", uuid, ...changes, keep_data: true };
   const plan = commandAndSettle(view, instance, reinstall, DISK_TASK_TIMEOUT_MS);
   const steps = [...osVerificationSteps(view, instance, changes), ...plan.steps, markCreatedStep(uuid)];
   return { ...plan, steps };
@@ -397,8 +396,7 @@ export function deleteInstance(
     timeout_ms: START_MS_MAX + graceS * 1000,
   };
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS };
-  const retain = retains;
-  const deletion: Command = { type: "instance.delete", uuid, ...(retain && { retain }) };
+  const deletion: Command = { type: "instance.delete", uuid, ...(retains && { retain: true }) };
   return instancePlan(uuid, host, [...unmirrored, commands(stop, deletion), gone]);
 }
 

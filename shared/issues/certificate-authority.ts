@@ -62,7 +62,7 @@ export function renewalIssues({ registry, now, validityOf }: IssueContext): Dete
       since: isExpired ? validity.notAfter : null,
       summary: `Cluster CA ${isExpired ? "expired" : "expires"} at ${isoSeconds(epochMs(validity.notAfter))}`,
       meaning: `Clients ${isExpired ? "reject" : "will reject"} the API, and databases with TLS ${isExpired ? "are" : "will be"} unreachable.`,
-      remedy: `${"Start"} a renewal. For a CA of your own, use \`muster ca set --overlap\` instead:`,
+      remedy: `Start a renewal. For a CA of your own, use \`muster ca set --overlap\` instead:`,
       command: "muster ca renew --overlap",
       ...(next && finish),
     });

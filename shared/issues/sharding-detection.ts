@@ -67,10 +67,7 @@ function gatherFacts({ registry, membership }: Cluster, anyStatusOf: Facts["stat
   const [sharding] = appliedConfiguration(registry)?.shardings ?? [];
   if (sharding === undefined) return null;
   const locations = nodeLocationsOf(registry);
-  const canReport = (node: string): boolean => {
-    const host = registry.members.get(locations.get(node)?.peer ?? "");
-    return host !== undefined;
-  };
+  const canReport = (node: string): boolean => registry.members.has(locations.get(node)?.peer ?? "");
   const statusOf = (node: string) => (canReport(node) ? anyStatusOf(node) : undefined);
   const status = shardingStatus(registry, statusOf);
   if (status === null) return null;

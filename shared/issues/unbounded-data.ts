@@ -2,7 +2,7 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 
 import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 
-/** Advises of what takes space until an operator removes it. The leader reports the leftovers of all hosts. A former leader may still do so for a moment. */
+/** The leader reports the leftovers of all hosts. A former leader may still do so for a moment. */
 export function unboundedDataIssues(context: IssueContext): DetectedIssue[] {
   const reported = [...context.registry.members.keys()].flatMap((peer) => hostIssuesAt(context, peer));
   const byKind = new Map(reported.flatMap(({ kind, of, why }) => (kind === "leftovers" ? [[of, why]] : [])));

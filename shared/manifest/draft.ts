@@ -25,6 +25,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { reduceAsDeployer } from "#shared/registry/deployers/command-limits.ts";
 import type { Deployer } from "#shared/registry/deployers/own-objects.ts";
 import { isOwnPath, requireOwnChange } from "./deployer-manifest.ts";
+import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
@@ -169,6 +170,9 @@ export class Draft {
       if (step.do !== "commands") continue;
       let { deployer } = this.options;
       for (const command of step.commands) {
+        // The leader submits the later stages, so their commands are checked here.
+        const unsupported = checkRulesLevel(state, command as Command, this.#planning.at);
+        if (unsupported !== null) return unsupported;
         state.index += 1;
         const entry = { index: state.index, at: this.#planning.at, by: this.options.by };
         const reduce = () => ruleAt(state, command.type)?.reduce(state, command, entry);

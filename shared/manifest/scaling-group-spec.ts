@@ -18,7 +18,7 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { HTTPS_PORT } from "#shared/model/https.ts";
 import { type Environment } from "#shared/model/instance-environment.ts";
-import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Profile } from "#shared/registry/records/profile-and-policy.ts";
 import { invalid } from "./draft.ts";
@@ -310,17 +310,6 @@ export function policyCreation(
     spec,
     by,
   };
-}
-
-/** Returns the commands that create an empty cluster with its profile. */
-export function groupCreation(owner: Owner, group: DefinedGroup): readonly Command[] {
-  const { size, min, max, timeout_s, metadata, config } = group;
-  const profile = profileCreation(owner, group);
-  const sizes = { min_size: min, max_size: max ?? -1, desired_capacity: size };
-  return [
-    profile,
-    { type: "elasticcluster.create", ...owner, profile: profile.id, ...sizes, timeout_s, metadata, config },
-  ];
 }
 
 /** Returns the template of a group's instances, or why it has none. */

@@ -4,10 +4,10 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { profileSpecOf, type DefinedGroup } from "./group-template.ts";
 import type { GroupRequest } from "./reconciled-group-steps.ts";
-import { groupCreation, namedBindings, policyCreation, profileCreation } from "./scaling-group-spec.ts";
+import { namedBindings, policyCreation, profileCreation } from "./scaling-group-spec.ts";
 import { isSame, stepsOf } from "./section.ts";
 
-/** Changes a group by a sequence of Senlin's actions: a cluster from the Senlin API, or any below rules level 5. */
+/** Changes a cluster from the Senlin API by a sequence of Senlin's actions. */
 export class ScriptedGroupPlan {
   readonly #request: GroupRequest;
   readonly #desired: DefinedGroup;
@@ -15,13 +15,6 @@ export class ScriptedGroupPlan {
   constructor(request: GroupRequest, desired: DefinedGroup) {
     this.#request = request;
     this.#desired = desired;
-  }
-
-  /** The cluster starts empty, so that its policies govern the placement of its first instances. */
-  creation(): readonly StepSpec[] {
-    const empty = groupCreation(this.#request.owner, { ...this.#desired, size: 0, min: 0 });
-    const policies = Object.keys(this.#desired.policies).flatMap((name) => this.#attach(name));
-    return [...stepsOf(empty), this.#order({ what: "fill" }), ...policies, this.#resize()];
   }
 
   /** Shrinks before an update and grows after it, so that no instance is replaced needlessly. */

@@ -8,7 +8,7 @@ const USES_MAX = 64;
 /** The addresses of containers with their own network. agent/privileged/container-network.sh assigns them. */
 export const CONTAINER_SUBNET = "169.254.64.0/18";
 
-export const SinglePort = Type.Integer({ minimum: 0, maximum: 65_535 });
+const SinglePort = Type.Integer({ minimum: 0, maximum: 65_535 });
 export const ContainerPort = Type.Union(
   [
     SinglePort,

@@ -31,9 +31,6 @@ const Certificate = Type.Object(
   },
 );
 
-/** The only form of `Https` below `SINCE.sites`. */
-export const SingleHostHttps = Type.Object({ host: hostName(NAME), certificate: Certificate }, closed);
-
 /** A site, as the registry stores it: names are in lower case, a list has several, and `path` has no final slash. */
 export const Https = Type.Object(
   {

@@ -16,7 +16,7 @@ export function authorityReplacementLosses(before: State, after: State): Loss[] 
   const alternative =
     nextAuthority !== undefined
       ? "This also discards the pending renewal. Unless the CA's key has leaked, finish that with `muster ca switch` instead."
-      : `Unless the CA's key has leaked, add --overlap instead, which cuts off no client${""}.`;
+      : "Unless the CA's key has leaked, add --overlap instead, which cuts off no client.";
   return [
     requestedLoss(
       "writes",

@@ -20,7 +20,7 @@ export type Expectation = Static<typeof Expectation>;
  * commands below `ack` are acknowledged. `key` is the caller's Idempotency-Key, if any.
  */
 export const Envelope = Type.Object({
-  /** Envelope version. 2 if `expect` is set, so that older agents cannot apply it without the precondition. */
+  /** Envelope version. 2 if `expect` is set. */
   v: Type.Union([Type.Literal(1), Type.Literal(2)]),
   origin: Peer,
   session: Type.Integer({ minimum: 1 }),
@@ -31,7 +31,7 @@ export const Envelope = Type.Object({
   by: Type.String({ maxLength: USER_NAME_CHARS_MAX }),
   /** The user's login, which must still be valid at apply time. Absent for agents and unix socket callers. */
   login: Type.Optional(Login),
-  /** Audit details; absent unless an API client sent the command. Ignored below the audit's rules level. */
+  /** Audit details; absent unless an API client sent the command. */
   via: Type.Optional(Via),
   /** The leader's wall clock at append time. Reducers take the maximum, so log time never goes back. */
   at: Type.Integer({ minimum: 0 }),

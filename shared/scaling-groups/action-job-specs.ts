@@ -341,7 +341,7 @@ export function queueLockOf({ id }: Pick<ScalingGroup, "id">): { readonly object
   return { object: `${QUEUE_LOCK_PREFIX}${id}` };
 }
 
-export function hasQueueLock({ locks = [] }: Pick<JobSpec, "locks">): boolean {
+function hasQueueLock({ locks = [] }: Pick<JobSpec, "locks">): boolean {
   return locks.some(({ object }) => object.startsWith(QUEUE_LOCK_PREFIX));
 }
 

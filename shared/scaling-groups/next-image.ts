@@ -9,16 +9,12 @@ type State = Readonly<RegistryState>;
 
 /** Returns the image that a rollout is about to give an instance. Its host unpacks that while the instance still runs. */
 export function nextImageOf(state: State, instance: Instance): string | null {
-  const image = rolledOutImageOf(state, groupNodeOf(state, instance.uuid));
+  const image = incomingImageOf(state, groupNodeOf(state, instance.uuid));
   return image === instance.system ? null : image;
 }
 
-/** Returns the image that another host must unpack before a rollout replaces a node's instance there. */
-export function incomingImageOf(state: State, node: GroupNode): string | null {
-  return rolledOutImageOf(state, node);
-}
-
-function rolledOutImageOf(state: State, node: GroupNode | undefined): string | null {
+/** Returns the image that a running rollout gives a node, which the host of its next instance must unpack first. */
+export function incomingImageOf(state: State, node: GroupNode | undefined): string | null {
   const group = state.scalingGroups.get(node?.cluster ?? "");
   const profile = group?.desiredState?.rollout ? state.profiles.get(group.profile) : undefined;
   const image = profile && imageOfProfile(profile);

@@ -162,7 +162,6 @@ async function restoreInPlace(
   const set = setOf(registry, node);
   if (peer === undefined || set === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
-  // Check now that the cluster's version supports restores, not after the backup is fetched.
   const { failedAt = null, name } = registry.members.get(peer) ?? {};
   if (failedAt !== null && !queries.membership.isAlive(peer))
     throw new AppError("change_refused", {

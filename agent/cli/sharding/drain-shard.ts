@@ -26,7 +26,7 @@ export function drainCommand(sharding: Command): void {
       wholeNumber(1, 86_400),
       STALL_TIMEOUT_S,
     )
-    .option("--force", "drain even if a cluster below rules level 6 would also apply a staged loss of data")
+    .option("--force", "drain even if that can lose data")
     .action(async (name: string, options: ForceOptions & { readonly stallTimeout: number }) => {
       const target = await targetOf(options);
       const { replicaset } = await fetchDatabaseAccess(target, name);

@@ -27,7 +27,6 @@ export function configure(now: Step): void {
   const { term, begun, began, writer, readiness } = record ?? {};
   const inputs = [
     assignment?.version,
-    registry.level,
     // The cluster's record holds the CA.
     registry.topicVersions.cluster,
     term,

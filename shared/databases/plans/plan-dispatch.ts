@@ -26,9 +26,9 @@ import { importSteps, ImportSpec } from "./import-sql-dump.ts";
 export const DATABASE_ORDERS = {
   create_database: Type.Object({
     set: SetSpec,
-    /** The backup to restore into the new database. Leaders before level 4 ignore the field. */
+    /** The backup to restore into the new database. */
     restore: Type.Optional(RestoreSpec),
-    /** The SQL dump to load instead. Needs rules level 6, as its engine does. */
+    /** The SQL dump to load instead. */
     import: Type.Optional(ImportSpec),
   }),
   scale_database: Type.Object({
@@ -44,7 +44,7 @@ export const DATABASE_ORDERS = {
   upgrade_database: UpgradeSpec,
   restore_database: Type.Object({
     ...RestoreSpec.properties,
-    /** Used if the set has no replica left. Leaders before level 5 ignore the field. */
+    /** Used if the set has no replica left. */
     replicas: Type.Optional(NewReplicas),
   }),
   import_database: ImportSpec,

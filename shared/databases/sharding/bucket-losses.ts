@@ -55,7 +55,6 @@ export function rewindBucketLosses({ registry }: Facts, { uuid, name = uuid }: R
 function strandingLosses(facts: Facts, set: ReplicaSet): Loss[] {
   const { uuid, name = uuid } = set;
   const risk = strandingRiskOf(facts, set);
-  // Agents before that rules level report no buckets.
   const text = `Shard ${name} ${risk}, whose data becomes unreachable. To move them first, run \`muster sharding drain ${cliNameOrId(name, uuid)}\`.`;
   return risk === null ? [] : [identifiedBy(sideEffectLoss(text), "stranding", uuid)];
 }

@@ -1,4 +1,5 @@
 import { loginOf } from "#shared/databases/logins.ts";
+import { AppError } from "#shared/errors/app-error.ts";
 import type { RebalancerOptions } from "#shared/model/sharding.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
@@ -9,7 +10,7 @@ import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { substituteLoginOf } from "./vshard-login.ts";
+import { substituteLoginOf, URI_LOGIN_RULE } from "./vshard-login.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -55,13 +56,13 @@ export function vshardConfig(state: State, config: Configuration, recipient: Rec
     // Muster creates users only on the primary, from where they replicate.
     const isRunByMuster = set.nodes.some((one) => declared.has(one.uuid));
     const source = isRunByMuster ? nodes.get(primary ?? set.master) : undefined;
-    const shared = source && uriPrefixOf(open(source));
+    const shared = source && uriPrefixOf(open(source), true);
     return set.nodes
       .flatMap((one) => (one.off ? [] : (nodes.get(one.uuid) ?? [])))
       .map((node) => [
         node.uuid,
         {
-          uri: (shared ?? uriPrefixOf(open(node))) + node.uri,
+          uri: (shared ?? uriPrefixOf(open(node), false)) + node.uri,
           name: node.name,
           ...(node.uuid === primary && { master: true }),
           ...(role !== "storage" && { zone: String(node.zoneId) }),
@@ -81,10 +82,12 @@ export function vshardConfig(state: State, config: Configuration, recipient: Rec
   };
 }
 
-function uriPrefixOf({ user = "" }: DecryptedNode): string {
+function uriPrefixOf({ uuid, user = "" }: DecryptedNode, hasSubstitute: boolean): string {
   const substitute = substituteLoginOf(loginOf(user));
   if (substitute === null) return user === "" ? "" : `${user}@`;
-  return `${substitute.name}:${substitute.password}@`;
+  if (hasSubstitute) return `${substitute.name}:${substitute.password}@`;
+  const reason = `${URI_LOGIN_RULE}, because vshard reads it in a URI`;
+  throw new AppError("cfg_error", { where: `the user of the node ${uuid}`, reason });
 }
 
 /** What the applied configuration requires of one Tarantool while sharding is on. */

@@ -44,7 +44,6 @@ const MIB = 2 ** 20;
 
 function fieldsOf(state: State, database: Database) {
   const { engine = DEFAULT_ENGINE, memory, storage, tls, record } = database;
-  // Before that rules level, the role cannot be chosen.
   const role = shardingRoleOf(state, record);
   return {
     engine,

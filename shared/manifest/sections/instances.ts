@@ -125,14 +125,13 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const reinstalls = needsReinstall(before, desired);
   const options = pickFields(to, OPTION_NAMES.filter(differs));
   const template = newTemplateOf(before, desired);
-  const noInterval = null;
   const changes = {
     ...(template && { disk_template: template }),
     ...(!reinstalls && { system: image }),
     ...(differs("nics") && { nics }),
     ...options,
     ...pickFields(to, (["health", "https"] as const).filter(differs)),
-    ...(differs("backup_interval_h") && { backup_interval_h: desired.backupIntervalH ?? noInterval }),
+    ...(differs("backup_interval_h") && { backup_interval_h: desired.backupIntervalH ?? null }),
     memory,
     vcpus,
     spindles,

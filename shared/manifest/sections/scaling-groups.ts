@@ -93,12 +93,10 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
     name,
     beforeReleaseSteps(request, { kind: "group", id, name }, desired, known),
   );
-  const script = new ScriptedGroupPlan(request, desired);
-  const steps = reconciles
-    ? definitionSteps(request, desired, { isUnfinished: outdated > 0, prunesVolumes })
-    : existing === undefined || before === null
-      ? script.creation()
-      : script.change(existing, before, outdated > 0);
+  const steps =
+    reconciles || existing === undefined || before === null
+      ? definitionSteps(request, desired, { isUnfinished: outdated > 0, prunesVolumes })
+      : new ScriptedGroupPlan(request, desired).change(existing, before, outdated > 0);
   const needsForce = instances.some(({ disks }) => disks.length > 0);
   yield* draft.addInSteps({
     action: existing ? "change" : "create",

@@ -9,7 +9,7 @@ import type { ImageVersion } from "#shared/registry/records/image.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { WorkloadFields } from "./workload-fields.ts";
 
-// What a deployer may do with each field of its workloads. Reducers use this table: its rows are rules of level 6.
+// What a deployer may do with each field of its workloads. Reducers use this table.
 
 type State = Readonly<RegistryState>;
 

@@ -24,7 +24,7 @@ export interface Replica extends RegisteredNode {
 export interface Database {
   /** The replica set's UUID. */
   readonly id: string;
-  /** The ID for clients of the Redis Enterprise API; null before rules level 3. */
+  /** The ID for clients of the Redis Enterprise API. */
   readonly uid: number | null;
   /** The UUID, if the replica set has no name. */
   readonly name: string;
@@ -166,7 +166,7 @@ function toDatabase(state: State, set: ReplicaSet): Database {
   const { node, former } = state.masters.get(id) ?? {};
   return {
     id,
-    // Rules level 3 gave older replica sets their uids in the draft only.
+    // A version that 0.2.0 applied has no uids; the draft does.
     uid: set.uid ?? state.replicaSets.get(id)?.uid ?? null,
     name,
     isApplied,

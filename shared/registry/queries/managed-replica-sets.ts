@@ -4,7 +4,7 @@ import type { Configuration } from "#shared/registry/records/database-config.ts"
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 // `muster databases` keeps its replica sets in the same configuration as the orchestrator API. A rollback or a clean replaces that whole
-// configuration, so these functions exempt the managed sets. Reducers use them: they are rules of level 4.
+// configuration, so these functions exempt the managed sets. Reducers use them.
 
 /** Whether the cluster placed the replica set's members and removes them when the set is deleted. */
 export function isManaged({ copies: replicas }: ReplicaSet): boolean {

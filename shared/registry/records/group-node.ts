@@ -38,7 +38,7 @@ export const GroupNode = Type.Object({
   port: Nullable(Count),
   /** The action about to stop this node, or its group's ID if the reconciler is. See `isLeaving`. */
   leaving: Nullable(Id),
-  /** Log index at which the node last began to leave. Since level 5, like the other optional fields. */
+  /** Log index at which the node last began to leave. */
   leavingAt: Type.Optional(Count),
   /** Set once a leaving node's requests have ended, or its time for them has. */
   isDrained: Type.Optional(Type.Literal(true)),

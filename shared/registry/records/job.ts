@@ -247,7 +247,7 @@ export const Job = Type.Object({
   receivedAt: Timestamp,
   startedAt: Nullable(Timestamp),
   endedAt: Nullable(Timestamp),
-  /** The job's timeline. Absent for jobs submitted before rules level 3. */
+  /** The job's timeline. Absent for jobs that 0.2.0 stored. */
   times: Type.Optional(Type.Array(JobTime)),
   /** Approximate serialized size of this job record, in characters. */
   size: Count,

@@ -49,7 +49,7 @@ export const DeclaredEngine = Type.Object({
   uuid: Uuid,
   /** The database's name, unique on its host. */
   name: Type.String({ minLength: 1, maxLength: 63 }),
-  engine: Type.Enum([...EngineKind.enum]),
+  engine: EngineKind,
 });
 export type DeclaredEngine = Readonly<Static<typeof DeclaredEngine>>;
 
@@ -76,7 +76,7 @@ export const Member = Type.Object({
   addrIsGuess: Type.Optional(Type.Literal(true)),
   /** Log index of the last change of `addr`. The host's workloads follow only such a change. */
   addrIndex: Type.Optional(Count),
-  /** When the member record was last changed; absent before rules level 3. */
+  /** When the member record was last changed, if that is known. */
   changedAt: Type.Optional(Timestamp),
   group: Type.Optional(Uuid),
   /** The databases declared in the host's configuration, if any. */

@@ -65,7 +65,7 @@ export const Primary = Type.Object({
    * releases its role.
    */
   among: Type.Optional(Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX })),
-  /** Absent before rules level 5, and until a first or restored primary has reported. */
+  /** Absent until a first or restored primary has reported. */
   readiness: Type.Optional(Readiness),
   /** The write quorum before it was raised. Set until the writes that it acknowledged are on the new one. */
   formerQuorum: Type.Optional(Quorum),

@@ -7,7 +7,7 @@ import { BackupInterval } from "#shared/model/instance-backups.ts";
 /** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({
   uuid: Id,
-  /** The replica set's ID for Redis Enterprise API clients; never reused. Absent before rules level 3. */
+  /** The replica set's ID for Redis Enterprise API clients; never reused. Absent in versions that 0.2.0 applied. */
   uid: Type.Optional(Count),
   /** The configured primary, which must be an enabled node of the set. */
   master: Id,

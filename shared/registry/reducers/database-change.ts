@@ -129,7 +129,7 @@ function setAfter(
   const isOff = (node: string): boolean =>
     node !== master && before?.nodes.find(({ uuid }) => uuid === node)?.off === true;
   const nodes = replicas.map((uuid) => ({ uuid, off: isOff(uuid) }));
-  // A version from before rules level 3 has no uids.
+  // A version that 0.2.0 applied has no uids.
   const uid = before?.uid ?? state.replicaSets.get(patch.uuid)?.uid ?? patch.uid ?? state.nextSetUid;
   // The engine is unknown once the set's hosts are removed, and the set must not turn into a shard then.
   const isExcluded = before === undefined && !supportsSharding({ nodes }, enginesByUuid(state));

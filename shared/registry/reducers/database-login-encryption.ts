@@ -31,7 +31,7 @@ const EncryptedNode = Type.Object({
   as_of: Type.Optional(Count),
   user: Type.Optional(EncryptedLogin),
   repl_user: Type.Optional(EncryptedLogin),
-  /** Sent only for a node that has extra logins, and so only from rules level 4. */
+  /** Sent only for a node that has extra logins. */
   extra_logins: Type.Optional(EncryptedLogin),
 });
 type EncryptedNode = Static<typeof EncryptedNode>;

@@ -11,7 +11,7 @@ import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
 
-// Maintains job timelines. Jobs submitted before rules level 3 have no `times` and never get any.
+// Maintains job timelines. A job without `times` never gets any.
 
 type PhaseInfo = Omit<JobTime, "from" | "ms" | "open" | "serial">;
 

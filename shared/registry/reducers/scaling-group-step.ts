@@ -69,7 +69,7 @@ const step = rule(
     commands: Type.Array(GroupCommand, { maxItems: 3 * SCALING_GROUP_NODES_MAX }),
     /** The template of the group's profile, if instances are created. */
     template: Type.Optional(NodeTemplate),
-    reason: Type.Enum([...GroupReason.enum]),
+    reason: GroupReason,
     detail: Type.Optional(Text),
     /** Why the change that jobs wait for has failed. */
     failure: Type.Optional(Text),

@@ -65,7 +65,7 @@ const define = rule(
     exclusive: Type.Optional(Type.Literal(true)),
     restart: Type.Optional(Type.Literal("on-failure")),
     auto_replace: Type.Optional(Type.Literal(false)),
-    when_all_unhealthy: Type.Optional(Type.Enum([...WhenAllUnhealthy.enum])),
+    when_all_unhealthy: Type.Optional(WhenAllUnhealthy),
     https: Type.Optional(Https),
     policies: Type.Array(
       Type.Object({

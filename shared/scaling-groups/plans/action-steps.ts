@@ -34,7 +34,6 @@ export function deleteNodeCommands(
   isForced: boolean,
   retains = false,
 ): readonly Command[] {
-  const retain = retains;
   const isLost = ({ instance }: GroupNode): boolean => {
     const known = clusterView.registry.instances.get(instance);
     const peer = known === undefined ? null : assignedHostOf(known);
@@ -45,7 +44,7 @@ export function deleteNodeCommands(
     nodes: group.map(({ id }) => id),
     action,
     force,
-    ...(retain && { retain }),
+    ...(retains && { retain: true }),
   }));
 }
 

@@ -123,13 +123,3 @@ export const LOAD_BALANCING_POLICY_VERSIONS = [
   { version: "1.2", since: "2020.02", fields: ZONED },
   { version: "1.3", since: "2020.03", fields: FLAVORED },
 ];
-
-/** Agents at an older rules level run no balancer for a policy that has one of these properties. */
-const NEWER_PROPERTIES = ["timeout_client_data", "timeout_member_data"];
-
-/** Returns a load-balancing policy property that requires a newer rules level, with that level, or null. */
-export function laterPropertyIn(spec: Readonly<Record<string, unknown>>) {
-  const { vip = {} } = (spec["properties"] ?? {}) as { readonly vip?: object | null };
-  const name = NEWER_PROPERTIES.find((one) => one in (vip ?? {}));
-  return name === undefined ? null : { name, since: 3 };
-}

@@ -61,7 +61,7 @@ export const tokenRoutes = defineRoutes("Identity", (route, { commands, queries 
       } else if (methods.includes("token") && token !== undefined) {
         const known = await app.accessControl.tokenOf(request, token.id);
         by = requireReader(known.principal);
-        // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
+        // Token exchange must not extend a login forever.
         from = { parent: known.token.id };
       } else throw new AppError("unauthenticated", {});
       request.principal = by;

@@ -150,8 +150,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
       const desired = stringField(given, "cluster_id") ?? "";
       const owner =
         desired === "" ? null : requireReferenced(queries.registry.scalingGroups, "cluster", desired);
-      const randomId: string = crypto.randomUUID();
-      let id = randomId;
+      const id: string = crypto.randomUUID();
       const { action, spec } = await submitAction(deps, request, { inputs: {} }, (requested) => {
         const cluster =
           owner === null ? null : requireResource(queries.registry.scalingGroups, "cluster", owner.id);
@@ -165,7 +164,6 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         if (!canAddNodeConcurrently(queries.registry, cluster))
           requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
         requireSize(cluster, sizeWithOneMore(queries, cluster));
-        id = randomId;
         const { role, metadata } = own;
         const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
         const name = nodeName(cluster, cluster.nextIndex, id);

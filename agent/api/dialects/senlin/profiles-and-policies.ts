@@ -3,11 +3,9 @@ import type { FastifyRequest } from "fastify";
 import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { repr } from "#agent/api/openstack/python-repr.ts";
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { colocationNodes, profilesColocatedWith } from "#shared/scaling-groups/colocation.ts";
 import { SpecValidationError } from "#shared/scaling-groups/spec-property-resolver.ts";
 import { findUnknownLocations } from "#shared/scaling-groups/regions.ts";
-import { laterPropertyIn } from "#shared/scaling-groups/spec-types/load-balancing-policy.ts";
 import {
   specTypeNameOf,
   validatePolicy,
@@ -17,8 +15,6 @@ import {
 } from "#shared/scaling-groups/profile-policy-validation.ts";
 import { validateFlavor, validateProfile } from "#shared/scaling-groups/profile-instance-template.ts";
 import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";
-import { levelOfVersion } from "#shared/registry/rules-level.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Policy, Profile } from "#shared/registry/records/profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -286,13 +282,6 @@ function parsePolicy(given: Values, registry: Readonly<RegistryState>): Pick<Pol
     const properties = propertiesOf(known, spec);
     const error = validatePolicy(known, properties);
     if (error !== null) throw new SpecValidationError(error);
-    const late = laterPropertyIn(spec);
-    if (late !== null && registry.level < late.since) {
-      const members = membersByUid(registry).filter(
-        ({ software_version: version }) => levelOfVersion(version) < late.since,
-      );
-      throw new AppError("upgrade_required", { needs: late.name, members: members.map(({ name }) => name) });
-    }
     const missing = findUnknownLocations(registry, properties);
     if (missing !== null)
       throw new SpecValidationError(

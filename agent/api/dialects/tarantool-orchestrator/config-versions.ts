@@ -104,8 +104,8 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
       const context = writeContext(request, VERSIONS);
       const current = effectiveConfiguration(queries.registry);
       const target = queries.registry.configVersions.get(version) ?? current;
-      const { field, spared } = scopeOf(queries, request.query, { current, target });
-      const { result } = await commands.submit({ type: "config.restore", version, ...field }, context);
+      const { included, spared } = scopeOf(queries, request.query, { current, target });
+      const { result } = await commands.submit({ type: "config.restore", version, included }, context);
       return ok({ version: result.value.version, ...spared });
     });
 
@@ -117,9 +117,12 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
       .describe(id, summary, enveloped(UnchangedDatabases, SPARES_MANAGED))
       .handle(async (request) => {
         const current = stagedConfiguration(queries.registry);
-        const { field, spared } = scopeOf(queries, request.query, { current, target: EMPTY_CONFIGURATION });
+        const { included, spared } = scopeOf(queries, request.query, {
+          current,
+          target: EMPTY_CONFIGURATION,
+        });
         await commands.submit(
-          { type: "config.clean", nodes: scope === "all", ...field },
+          { type: "config.clean", nodes: scope === "all", included },
           writeContext(request),
         );
         return ok(spared);
@@ -144,9 +147,7 @@ function scopeOf(
   const spared = preservedSets(target, current, included)
     .map(({ uuid, name = uuid }) => name)
     .toSorted();
-  // Below rules level 4 no database can be excluded; sending the field fails with `upgrade_required`.
-  const field = { included };
-  return { field, spared: spared.length > 0 ? { unchanged_databases: spared } : {} };
+  return { included, spared: spared.length > 0 ? { unchanged_databases: spared } : {} };
 }
 
 export function requireVersion({ registry }: Queries, text: string): ConfigVersion {
