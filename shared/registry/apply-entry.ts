@@ -2,7 +2,7 @@ import { assert } from "#shared/lib/assert.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { audit } from "./append-audit-entry.ts";
 import type { Command } from "./command-catalog.ts";
-import { decodeCommand, foundingLevelOf, type Decoded } from "./decode-command.ts";
+import { decodeCommand, initialLevelOf, type Decoded } from "./decode-command.ts";
 import type { Envelope } from "./command-envelope.ts";
 import { extendResultChain, rehashRecords } from "./state-hash.ts";
 import { digestOfRequest, lookupIdempotencyKey, storeIdempotencyKey, scopedKey } from "./idempotency-keys.ts";
@@ -24,7 +24,7 @@ import { isRecord } from "#shared/lib/json.ts";
  */
 export function applyEntry(state: RegistryState, entry: LogEntry): Applied {
   assert(entry.index === state.index + 1, "entries are applied one by one, in order");
-  if (state.cluster === null) state.level = foundingLevelOf(entry) ?? state.level;
+  if (state.cluster === null) state.level = initialLevelOf(entry) ?? state.level;
   if (state.level < SUPPORTED_LEVEL) {
     const frozen = frozenRules().applyEntry(state, entry);
     if (!isRaiseBeyond(frozen)) return frozen;

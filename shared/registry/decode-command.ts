@@ -76,7 +76,7 @@ function validateInnerCommands(outer: Command): BadField | null {
 }
 
 /** Returns the rules level at which an entry creates a cluster, if it does. Up to 0.6.0, that was always level 1. */
-export function foundingLevelOf({ data }: LogEntry): number | null {
+export function initialLevelOf({ data }: LogEntry): number | null {
   const command = parse(data)?.["command"];
   if (!isRecord(command) || command["type"] !== "cluster.create") return null;
   return typeof command["level"] === "number" ? Math.min(command["level"], SUPPORTED_LEVEL) : 1;

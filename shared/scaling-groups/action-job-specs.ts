@@ -341,10 +341,6 @@ export function queueLockOf({ id }: Pick<ScalingGroup, "id">): { readonly object
   return { object: `${QUEUE_LOCK_PREFIX}${id}` };
 }
 
-function hasQueueLock({ locks = [] }: Pick<JobSpec, "locks">): boolean {
-  return locks.some(({ object }) => object.startsWith(QUEUE_LOCK_PREFIX));
-}
-
 /** Returns whether a scaling group's action, or for null a move, can be planned now. Most wait until their cluster has none in progress. */
 export function isActionDue(
   { scalingGroups }: State,

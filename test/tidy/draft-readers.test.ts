@@ -45,7 +45,6 @@ const READERS: Readonly<Record<string, readonly string[]>> = {
     "formatStagedChanges",
     "registrationCounts",
   ],
-  [`${QUERIES}/direct-writes.ts`]: ["setsToExempt", "keepsDirectWrites"],
   [`${QUERIES}/database-login-encryption.ts`]: [
     "loginHolders",
     "holdsClearLogins",
@@ -55,17 +54,7 @@ const READERS: Readonly<Record<string, readonly string[]>> = {
     "encryptionOverhead",
   ],
   "agent/controllers/login-key-rotation.ts": ["LoginEncryption"],
-  // These return the draft only below rules level 6, where a change publishes it.
-  "shared/databases/plans/legacy/staged-changes.ts": [
-    "publishesDraft",
-    "baseOfChanges",
-    "databaseToChange",
-    "planOnBase",
-    "publicationWarnings",
-    "promotionCommands",
-    "zoneCommand",
-    "stagingCommands",
-  ],
+  "shared/registry/level-6/rewrite-shards.ts": ["rewriteImplicitShards"],
 };
 
 /** The files that store, copy, check or count every table alike. */

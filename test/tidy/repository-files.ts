@@ -4,10 +4,11 @@ import { join, relative } from "node:path";
 export const ROOT = new URL("../..", import.meta.url).pathname;
 
 const SKIPPED: ReadonlySet<string> = new Set(["node_modules", ".git", ".muster-dev"]);
+const GENERATED = /^package-lock\.json$|^shared\/registry\/frozen\/rules-[\d.]+\.js$/;
 
-/** Returns the repository's files relative to its root, excluding dependencies and the lock file. */
+/** Returns the repository's files relative to its root, excluding dependencies and generated files. */
 export function repositoryFiles(): readonly string[] {
-  return [...walk(ROOT)].map((path) => relative(ROOT, path)).filter((path) => path !== "package-lock.json");
+  return [...walk(ROOT)].map((path) => relative(ROOT, path)).filter((path) => !GENERATED.test(path));
 }
 
 export function read(path: string): string {

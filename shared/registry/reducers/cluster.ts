@@ -37,7 +37,7 @@ const DnsSuffixes = Type.Array(DnsSuffix, { maxItems: DNS_SUFFIXES_MAX });
 const License = Type.String({ maxLength: LICENSE_CHARS_MAX });
 
 const NewCluster = {
-  /** The rules level at which the cluster starts; see `foundingLevelOf`. */
+  /** The rules level at which the cluster starts; see `initialLevelOf`. */
   level: Type.Integer({ minimum: SUPPORTED_LEVEL }),
   cluster_id: Uuid,
   name: Type.String({ minLength: 1, maxLength: 64 }),

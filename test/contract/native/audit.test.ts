@@ -16,6 +16,7 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addViewer();
+  await api.registry.submit({ type: "zone.create", name: "first" }, { by: "agent" });
   api.clock.jumpWall(api.registry.state.at - api.clock.now());
 });
 afterEach(() => api[Symbol.asyncDispose]());

@@ -93,7 +93,10 @@ test("only prune deletes, only in the manifest's sections, and never the caller"
   ]);
   await expect(cluster.apply({ images: {} }, { prune: true })).rejects.toThrow("it is used by web1");
   await cluster.apply(emptied, { prune: true });
-  expect(await cluster.export()).toEqual({ users: { admin: { role: "admin" } } });
+  expect(await cluster.export()).toEqual({
+    exported_from: expect.anything(),
+    users: { admin: { role: "admin" } },
+  });
 });
 
 test("a change restarts an instance only if it must, and keeps its addresses and disks", async () => {

@@ -53,6 +53,7 @@ const send = (method: "GET" | "PATCH" | "PUT", path: string, payload?: object, h
 /** Creates a single-host cluster and publishes the host's services. */
 async function withCluster(): Promise<void> {
   await api.createCluster();
+  await expect.poll(() => services.reports()[0]?.state).not.toBe("fail");
   const { name, apiUrls } = api.agent;
   const reported = { services: services.reports() };
   api.membership.publish({ peer: SELF_PEER, name, facts: seedFacts(), apiUrls, meshAddrs: [], ...reported });

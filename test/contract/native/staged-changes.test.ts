@@ -144,7 +144,7 @@ describe("of two databases with one name", () => {
       { ...SETS.cache, id: NEWER, fields: { copies: 1, port: 10_005 } },
       "second",
     );
-    await running.submit({ type: "config.apply" });
+    await running.submit({ type: "database.change", uuid: NEWER });
   });
 
   test("the name means the newer, and the UUID finds the older", async () => {

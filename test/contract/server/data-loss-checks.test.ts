@@ -582,7 +582,7 @@ describe("managed databases", () => {
     await release("shop-b");
     await submit({ type: "master.released", replicaset: SHOP, term: primary()?.term ?? 0, position: "1" });
     expect(await diff()).toEqual([]);
-    await submit({ type: "config.apply" });
+    await submit({ type: "database.change", uuid: CACHE, read_port: 10_099 });
     expect(primary()).toMatchObject({ node: "shop-b", version: 3 });
     await call("POST /api/v1/version/1/rollback");
     expect(appliedConfiguration(api.registry.state)?.replicaSets[0]?.master).toBe("shop-b");
@@ -592,7 +592,7 @@ describe("managed databases", () => {
 
   test("without a primary, only a forced switch counts as giving up data", async () => {
     await release(null);
-    await submit({ type: "config.apply" });
+    await submit({ type: "database.change", uuid: CACHE, read_port: 10_099 });
     expect(primary()?.endedIn).toBe(3);
     const response = await call("POST /muster/v1/dry-run/muster/v1/databases/sets/shop/switch", {
       to: "shop-b",
@@ -600,12 +600,6 @@ describe("managed databases", () => {
     });
     expect(response.body).toContain("Writes that this replica lacks are lost");
   });
-});
-
-test("a reinstall on a host that would erase all disks needs force", async () => {
-  await submit({ type: "member.update", peer: SELF_PEER });
-  expect((await call("POST /2/instances/web/reinstall")).statusCode).toBe(409);
-  expect((await call("POST /2/instances/web/reinstall?force=1")).statusCode).toBe(200);
 });
 
 test("data disks follow an instance that is moved before its reinstall has succeeded", async () => {

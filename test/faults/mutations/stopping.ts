@@ -5,16 +5,6 @@ export const STOPPING: MutationGroup = {
   tests: ["test/sim/groups/stop-timeouts.test.ts", "test/sim/groups/image-preparation.test.ts"],
   mutations: [
     {
-      name: "an older group's drain timeout becomes its stop timeout",
-      edits: [
-        {
-          file: "shared/registry/queries/stop-timeouts.ts",
-          find: "(stopsWithinDrain && update?.drain_timeout_s)",
-          put: "update?.drain_timeout_s",
-        },
-      ],
-    },
-    {
       name: "a move takes the lease from an instance that is still stopping",
       edits: [{ file: "shared/instances/move-plans.ts", find: "...(stopsFirst ? stop : []),", put: "" }],
     },

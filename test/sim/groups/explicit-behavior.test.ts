@@ -91,7 +91,8 @@ test.each([
 );
 
 test("an instance that keeps crashing is restarted, and not replaced", async () => {
-  const world = await started(spec("crash"));
+  const world = new GroupWorld(1, { hosts: 3 });
+  expect(await world.outcomeOf(world.apply({ web: spec("crash") }))).toContain("exited with code 1");
   const before = world.instances().map(({ uuid }) => uuid);
   await settled(world);
   expect(world.instances().map(({ uuid }) => uuid)).toEqual(before);
