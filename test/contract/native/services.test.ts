@@ -53,7 +53,6 @@ const send = (method: "GET" | "PATCH" | "PUT", path: string, payload?: object, h
 /** Creates a single-host cluster and publishes the host's services. */
 async function withCluster(): Promise<void> {
   await api.createCluster();
-  await expect.poll(() => services.reports()[0]?.state).not.toBe("fail");
   const { name, apiUrls } = api.agent;
   const reported = { services: services.reports() };
   api.membership.publish({ peer: SELF_PEER, name, facts: seedFacts(), apiUrls, meshAddrs: [], ...reported });
@@ -103,6 +102,7 @@ test("local service routes reject even administrators outside the Unix socket", 
 test("any user can list services and service clusters", async () => {
   await services.register("web", { cluster: "shop", check: { heartbeat: true } });
   services.heartbeat("web", { state: "pass", output: "well" });
+  await expect.poll(() => services.reports()[0]?.state).not.toBe("fail");
   await withCluster();
   await api.addViewer();
   const all = (await send("GET", "services", undefined, VIEWER)).json();
