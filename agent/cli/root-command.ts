@@ -1,4 +1,4 @@
-import { Command, Option } from "commander";
+import { Option, type Command } from "commander";
 
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
@@ -40,7 +40,7 @@ import { doctorCommand } from "./diagnosis/doctor.ts";
 import { scalingGroupCommands } from "./instances/scaling-groups.ts";
 import { subcommand } from "./command/command-tree.ts";
 import { configureHelp, orchestratorCommand } from "./help/help.ts";
-import { addLegacyAliases } from "./command/legacy-aliases.ts";
+import { MusterCommand } from "./command/old-names.ts";
 import { eventAndLogCommands } from "./status/events-and-logs.ts";
 import { hostCommands } from "./hosts/hosts.ts";
 import { instanceMaintenanceCommands } from "./instances/instance-restart-grow-export.ts";
@@ -87,7 +87,7 @@ const JOB_COMMANDS = {
 };
 
 export function musterCommand(): Command {
-  const program = new Command("muster")
+  const program = new MusterCommand("muster")
     .description("Turns a set of Linux hosts into one cluster.")
     .version(SOFTWARE_VERSION);
   allowLeadingConnectionFlags(program);
@@ -247,7 +247,6 @@ export function musterCommand(): Command {
       .reduce(subcommand, program)
       .option("--dry-run", "show what would be lost, and change nothing")
       .option("-y, --yes", "do not prompt for confirmation");
-  addLegacyAliases(program);
   warnOfRepeatedFlags(program);
   configureHelp(program);
   return program;

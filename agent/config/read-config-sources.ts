@@ -14,7 +14,7 @@ import type { Config, EffectiveSettings } from "./config.ts";
 import { resolveConfig } from "./resolve-config.ts";
 import { helpText } from "./help-text.ts";
 import type { LocalSettings, RawSetting } from "./raw-settings.ts";
-import { flagOf, OLD_NAMES, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
+import { flagOf, RENAMED_SETTINGS, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
 import { TRAITS } from "./setting-traits.ts";
 
 const DEFAULT_CONFIG_FILE = "/etc/muster/muster.json";
@@ -98,20 +98,11 @@ class Source {
   readonly problems: string[] = [];
   configFile: string | null = null;
   action: "help" | "version" | "print-config" | null = null;
-
-  set(key: SettingKey, setting: RawSetting): void {
-    const { origin } = this.settings.get(key) ?? setting;
-    if (origin !== setting.origin)
-      this.problems.push(`${origin} and ${setting.origin} are the same setting; remove one of them`);
-    this.settings.set(key, setting);
-  }
 }
 
-/** Maps the current and the old name of each setting, as one source spells them, to its key. */
-export function keysByName(spell: (name: string) => string): ReadonlyMap<string, SettingKey> {
-  return new Map(
-    SETTING_KEYS.flatMap((key) => [key, OLD_NAMES[key] ?? key].map((name) => [spell(name), key] as const)),
-  );
+/** Maps the name of each setting, as one source spells it, to its key. */
+function keysByName(spell: (key: string) => string): ReadonlyMap<string, SettingKey> {
+  return new Map(SETTING_KEYS.map((key) => [spell(key), key]));
 }
 
 function readFile(path: string, optional: boolean): Source {
@@ -142,8 +133,8 @@ function readFile(path: string, optional: boolean): Source {
     const origin = `${path}: \`${name}\``;
     if (key !== undefined) {
       const typed = typeof value === "string" && !isList(key) ? fromText(key, value) : value;
-      source.set(key, { value: typed, origin, source: "file" });
-    } else source.problems.push(`${origin} is not a known key${didYouMean(name, SETTING_KEYS)}`);
+      source.settings.set(key, { value: typed, origin, source: "file" });
+    } else source.problems.push(`${origin} is not a known key${suggestName(name)}`);
   }
   return source;
 }
@@ -158,11 +149,8 @@ function readVariables(env: Readonly<Record<string, string | undefined>>): Sourc
     if (variable === "MUSTER_CONFIG") source.configFile = value;
     else if (key !== undefined && value === "" && !isList(key)) continue;
     else if (key !== undefined)
-      source.set(key, { value: fromText(key, value), origin: variable, source: "environment" });
-    else
-      source.problems.push(
-        `${variable} is not a known variable${didYouMean(variable, SETTING_KEYS.map(variableOf))}`,
-      );
+      source.settings.set(key, { value: fromText(key, value), origin: variable, source: "environment" });
+    else source.problems.push(`${variable} is not a known variable${suggestName(variable, variableOf)}`);
   }
   return source;
 }
@@ -188,7 +176,7 @@ function readFlags(argv: readonly string[]): Source {
     help: { type: "boolean", short: "h" },
     version: { type: "boolean", short: "V" },
   };
-  const known = [...Object.keys(options), ...SETTING_KEYS].map(flagOf);
+  const known = [...Object.keys(options), ...SETTING_KEYS];
   for (const flag of keys.keys()) options[flag] = { type: "string" };
   const { tokens } = parseArgs({
     args: [...argv],
@@ -207,7 +195,9 @@ function readFlags(argv: readonly string[]): Source {
     if (token.kind !== "option") continue;
     const { name, value } = token;
     if (options[name] === undefined) {
-      source.problems.push(`${token.rawName} is not a known flag${didYouMean(token.rawName, known)}`);
+      source.problems.push(
+        `${token.rawName} is not a known flag${suggestName(token.rawName, flagOf, known)}`,
+      );
       afterInvalidFlag = true;
     } else if (options[name].type === "boolean") {
       source.action ??= name as "help" | "version" | "print-config";
@@ -225,8 +215,12 @@ function readFlags(argv: readonly string[]): Source {
       source.problems.push(`${origin} is given twice`);
     else if (key === undefined) source.configFile = values[0] ?? null;
     else if (isList(key))
-      source.set(key, { value: values.flatMap((one) => fromText(key, one)), origin, source: "flag" });
-    else source.set(key, { value: fromText(key, values[0] ?? ""), origin, source: "flag" });
+      source.settings.set(key, {
+        value: values.flatMap((one) => fromText(key, one)),
+        origin,
+        source: "flag",
+      });
+    else source.settings.set(key, { value: fromText(key, values[0] ?? ""), origin, source: "flag" });
   }
   return source;
 }
@@ -260,8 +254,7 @@ function* flatten(file: Record<string, unknown>): Generator<readonly [string, un
 /** Nests dotted keys into sections and formats them as JSON for `--print-config`. */
 function unflatten(effective: EffectiveSettings): string {
   const file: Record<string, unknown> = {};
-  for (const [name, value] of Object.entries(effective)) {
-    const key = OLD_NAMES[name] ?? name;
+  for (const [key, value] of Object.entries(effective)) {
     const [section = key, inner] = key.split(".");
     if (inner === undefined) file[key] = value;
     else file[section] = { ...(file[section] as object | undefined), [inner]: value };
@@ -273,7 +266,14 @@ function isList(key: SettingKey): boolean {
   return SETTINGS[key].kind === "list";
 }
 
-export function didYouMean(given: string, known: readonly string[]): string {
-  const candidate = closestMatch(given, known);
+/** Returns the end of the message about an unknown name: the setting's current name, or the closest known one. */
+export function suggestName(
+  given: string,
+  spell = (key: string) => key,
+  known: readonly string[] = SETTING_KEYS,
+): string {
+  const [, current] = Object.entries(RENAMED_SETTINGS).find(([old]) => spell(old) === given) ?? [];
+  if (current !== undefined) return `; it was renamed to ${spell(current)}`;
+  const candidate = closestMatch(given, known.map(spell));
   return candidate === null ? "" : `; did you mean ${candidate}?`;
 }

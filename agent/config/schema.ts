@@ -364,10 +364,10 @@ export type SettingKey = keyof typeof TABLE;
 export const SETTINGS: Readonly<Record<SettingKey, Setting>> = TABLE;
 export const SETTING_KEYS = Object.keys(TABLE) as SettingKey[];
 
-/** Old names of renamed settings. Every source accepts them, and `--print-config` keeps them for its readers. */
-export const OLD_NAMES: Readonly<Record<string, string>> = {
-  images: "systems",
-  "database.busy_timeout_s": "database.patience_s",
+/** The current key of each renamed setting, for the message that refuses the old one. */
+export const RENAMED_SETTINGS: Readonly<Record<string, SettingKey>> = {
+  systems: "images",
+  "database.patience_s": "database.busy_timeout_s",
 };
 
 /** Returns a setting's environment variable: `log.level` → `MUSTER_LOG_LEVEL`. */

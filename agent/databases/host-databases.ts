@@ -118,7 +118,7 @@ interface Options {
   readonly backups?: DatabaseBackupSetting;
 }
 
-/** Default of `database.patience_s`: how long a busy, unresponsive primary keeps its role. */
+/** Default of `database.busy_timeout_s`: how long a busy, unresponsive primary keeps its role. */
 const DEFAULT_BUSY_TIMEOUT_MS = 30_000;
 
 /** A local database, whether declared in the settings or provisioned by the cluster. */

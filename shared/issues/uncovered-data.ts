@@ -27,7 +27,7 @@ const TEXTS: Readonly<Record<Gap, Pick<DetectedIssue, "kind" | "summary" | "mean
     kind: "disks_backup_overdue",
     summary: "There is no recent backup of the volumes or disks of",
     meaning: "A restore would lose more than two backup intervals of writes.",
-    remedy: "Back up now with `muster instances backup NAME`. To see all data and its backups:",
+    remedy: "Back up now with `muster instances snapshot NAME`. To see all data and its backups:",
   },
   on_host: {
     kind: "disks_backed_up_on_host",

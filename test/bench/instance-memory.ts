@@ -12,7 +12,7 @@ const SETTLE_MS = 65_000;
 /** Measures the memory overhead of supervising process instances. */
 export async function benchInstanceMemory(report: Report, fleet: TestFleet): Promise<void> {
   const agent = await fleet.add({
-    MUSTER_SYSTEMS: JSON.stringify([{ name: "idle", command: ["sleep", "100000"] }]),
+    MUSTER_IMAGES: JSON.stringify([{ name: "idle", command: ["sleep", "100000"] }]),
   });
   await agent.start();
   await formCluster([agent]);

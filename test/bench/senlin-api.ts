@@ -28,8 +28,8 @@ export async function benchSenlinApi(
   runs: number,
   seconds: number,
 ): Promise<void> {
-  const systems = JSON.stringify([{ name: "nothing", kind: "fake" }]);
-  const agents = await Promise.all([1, 2, 3].map(() => fleet.add({ MUSTER_SYSTEMS: systems })));
+  const images = JSON.stringify([{ name: "nothing", kind: "fake" }]);
+  const agents = await Promise.all([1, 2, 3].map(() => fleet.add({ MUSTER_IMAGES: images })));
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   const leader = await leaderOf(agents);

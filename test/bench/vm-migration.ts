@@ -19,10 +19,10 @@ export async function benchVms(report: Report, fleet: TestFleet): Promise<void> 
   if (VM_SKIP_REASON !== null) throw new Error(VM_SKIP_REASON);
   const shared = join(fleet.root, "shared");
   await mkdir(shared);
-  const systems = JSON.stringify([{ name: "small", ...(await makeGuest(fleet.root)) }]);
+  const images = JSON.stringify([{ name: "small", ...(await makeGuest(fleet.root)) }]);
   const agents: AgentProcess[] = [];
   for (let n = 0; n < 3; n += 1)
-    agents.push(await fleet.add({ MUSTER_SYSTEMS: systems, MUSTER_SHARED_PATH: shared }));
+    agents.push(await fleet.add({ MUSTER_IMAGES: images, MUSTER_SHARED_PATH: shared }));
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   for (const template of ["file", "sharedfile", "drbd"]) {

@@ -80,7 +80,7 @@ const PUBLIC_PROPERTIES: ReadonlySet<string> = new Set(
   `anew answer answered_version answers apart append_answer consented DatabaseWish duty elastic
   elastic_cluster_locked elastic_clusters elastic_degraded elastic_down elastic_in_use elastic_inherited_behavior
   elastic_node elastic_refused elasticClusters elasticNodes folder folders
-  heartbeat_answer knocks mastership MUSTER_DATABASE_PATIENCE_S patience_s pre_vote_answer said sealed
+  heartbeat_answer knocks mastership patience_s pre_vote_answer said sealed
   sealed_repl_user sealed_user sealedAt seals tells trouble Trouble troubles Troubles vote_answer wanted wish`.split(
     /\s+/,
   ),

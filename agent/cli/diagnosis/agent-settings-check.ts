@@ -60,7 +60,7 @@ interface Settings {
     readonly listen?: string;
     readonly managed?: boolean;
   })[];
-  readonly systems?: readonly ImagePaths[];
+  readonly images?: readonly ImagePaths[];
   readonly volume_group?: string;
   readonly balancer_listen?: string;
   readonly ganeti?: { readonly users?: string };
@@ -108,7 +108,7 @@ export async function checkSettings(file: string | undefined) {
     ...(backups === undefined || keyFile !== undefined
       ? []
       : await checkBackupPath(backups, String(settings["data_dir"]))),
-    ...(await checkGuestPrerequisites(settings.systems ?? [], existsSync(ROOT_HELPER_SOCKET))),
+    ...(await checkGuestPrerequisites(settings.images ?? [], existsSync(ROOT_HELPER_SOCKET))),
     ...(await checkVolumePrerequisites(settings.volume_group, existsSync(ROOT_HELPER_SOCKET))),
     ...(permissions === null ? [] : adviceFor(requirements, permissions)),
   ];
@@ -210,7 +210,7 @@ function unitRequirementsOf(settings: Settings): UnitRequirements {
     credentials: files
       .filter((file) => typeof file === "string")
       .flatMap((file) => (dirname(file) === CREDENTIALS_DIR ? [basename(file)] : [])),
-    startsPrograms: hasBalancer || managedEngines.length + (settings.systems ?? []).length > 0,
+    startsPrograms: hasBalancer || managedEngines.length + (settings.images ?? []).length > 0,
   };
 }
 

@@ -47,7 +47,7 @@ const ENDPOINTS = [
  * Settings that may contain operator-written commands, headers and URLs. The debug bundle keeps only the names of their
  * entries.
  */
-const FREE_FORM_SETTINGS = new Set(["services", "images", "systems", "engines"]);
+const FREE_FORM_SETTINGS = new Set(["services", "images", "engines"]);
 /** Response and log fields that may contain the output of a program or health check. */
 const PROGRAM_OUTPUT_FIELDS = new Set(["output", "said", "stdout", "stderr"]);
 const JOURNAL_MS_MAX = 20_000;

@@ -9,7 +9,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { isUnder } from "#shared/lib/file-path-checks.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
-/** The fields that the config check reads from an entry of the agent's `systems` setting. */
+/** The fields that the config check reads from an entry of the agent's `images` setting. */
 export interface ImagePaths {
   readonly name?: string;
   readonly kind?: string;

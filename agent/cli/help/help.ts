@@ -1,6 +1,6 @@
 import type { Command, Help, HelpConfiguration } from "commander";
 
-import { allCommands, commandPath, subcommand } from "#agent/cli/command/command-tree.ts";
+import { allCommands, subcommand } from "#agent/cli/command/command-tree.ts";
 import { EXIT_CODES_HELP } from "#agent/cli/output/exit-codes.ts";
 import { printLine } from "#agent/cli/output/terminal-output.ts";
 import { closestMatch } from "#shared/lib/closest-match.ts";
@@ -57,16 +57,13 @@ export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
   [HAND_ASSEMBLED]: ["nodes", "replicasets", "zones", "routers", "topology"],
 };
 
-/** Omits legacy aliases, which Commander would print beside each name. */
-const WITHOUT_ALIASES: HelpConfiguration = {
-  commandUsage: (command) => `${commandPath(command)} ${command.usage()}`,
-  subcommandTerm: (command) => command.name(),
-};
+/** Lists subcommands without their arguments and options. */
+const NAMES_ONLY: HelpConfiguration = { subcommandTerm: (command) => command.name() };
 
 /** Sets up the help of all commands: groups, examples, and suggestions for mistyped subcommands. */
 export function configureHelp(program: Command): void {
   for (const command of allCommands(program).slice(1)) {
-    command.configureHelp(WITHOUT_ALIASES).addHelpText("after", () => footerOf(command));
+    command.configureHelp(NAMES_ONLY).addHelpText("after", () => footerOf(command));
     command.hook("preSubcommand", rejectUnknownSubcommand);
   }
   program.configureHelp({ formatHelp: rootHelp });
@@ -127,7 +124,7 @@ function footerOf(command: Command): string {
 function rejectUnknownSubcommand(parent: Command, selected: Command): void {
   const [word] = parent.args;
   if (word === undefined || word.startsWith("-") || selected.registeredArguments.length > 0) return;
-  if ([selected.name(), ...selected.aliases()].includes(word)) return;
+  if (word === selected.name()) return;
   const names = parent.commands.map((child) => child.name());
   const match = closestMatch(word, names);
   const hint = match === null ? `Available commands: ${names.join(", ")}` : `Did you mean ${match}?`;

@@ -57,8 +57,7 @@ function wordsOf(muster: Command): string {
       ...command.options.flatMap(({ long }) => (long === undefined ? [] : [long])),
     ];
     lines.push(`\t["${path.join(" ")}"]="${words.join(" ")}"`);
-    for (const child of command.commands)
-      for (const name of [child.name(), ...child.aliases()]) visit(child, [...path, name]);
+    for (const child of command.commands) visit(child, [...path, child.name()]);
   };
   visit(muster, ["muster"]);
   return lines.join("\n");

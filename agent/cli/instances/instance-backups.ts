@@ -36,7 +36,6 @@ export function backupIntervalOption(): Option {
 
 export function instanceBackupCommands(instances: Command): void {
   clientCommand(instances, "snapshot", "save an instance's disks to the backup store, without stopping it")
-    .alias("backup")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const job = await runJob(
@@ -56,7 +55,6 @@ export function instanceBackupCommands(instances: Command): void {
     });
 
   clientCommand(instances, "backups", "list the snapshots and scheduled backups of instances")
-    .alias("snapshots")
     .argument("[name]", "name of an instance, which may have been deleted (default: all)")
     .action(async (name: string | undefined, options: ConnectionOptions) => {
       const all = await listBackups(await targetOf(options));

@@ -16,7 +16,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { INSTANCE_HELP, runRiskyOperation } from "./instances-client.ts";
 
 export function instanceMaintenanceCommands(instances: Command): void {
-  withConnection(instances.command("restart").alias("reboot").description("restart an instance"))
+  withConnection(instances.command("restart").description("restart an instance"))
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const request = nativeRequest("POST /instances/:instance/restart", { instance, body: {} });

@@ -23,8 +23,8 @@ beforeEach(async () => {
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
-test("text, another letter case and an old name give the same stored value as JSON", async () => {
-  await set({ "LOG.Level": " DEBUG\r", "database.patience_s": "7", mesh_seeds: "a:1, b:2" });
+test("text and another letter case give the same stored value as JSON", async () => {
+  await set({ "LOG.Level": " DEBUG\r", "database.busy_timeout_s": "7", mesh_seeds: "a:1, b:2" });
   const again = await set({ "log.level": "debug", "database.busy_timeout_s": 7, mesh_seeds: ["a:1", "b:2"] });
   expect(again.json()).toMatchObject({ revision: 1, changed: 0 });
   expect(await stored()).toEqual([
@@ -38,7 +38,8 @@ test.for([
   [{ "log.levl": "debug" }, "did you mean log.level?"],
   [{ "log.level": "loud" }, "is not one of trace"],
   [{ data_dir: "/srv" }, "only in a host's settings file"],
-  [{ systems: [{ name: "x", command: ["/bin/sh"] }] }, "only root may allow"],
+  [{ "database.patience_s": 7 }, "it was renamed to database.busy_timeout_s"],
+  [{ images: [{ name: "x", command: ["/bin/sh"] }] }, "only root may allow"],
   [{ "senlin.webhooks_to": "127.0.0.0/8" }, "only root may allow"],
   [{ "database.backup_path": "backups" }, "must be an absolute path"],
 ] as const)("%j is refused, with the valid settings beside it", async ([settings, message]) => {

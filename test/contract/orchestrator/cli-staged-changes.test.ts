@@ -27,7 +27,7 @@ afterEach(() => cli.close());
 afterAll(() => rmSync(dir, { recursive: true }));
 
 describe("replica sets", () => {
-  test("replicasets master stages a new primary", async () => {
+  test("replicasets primary stages a new primary", async () => {
     expect(await muster("replicasets primary tnt2")).toBe(`chose tnt2 as the primary of ${set}; ${APPLY}`);
     expect(staged().replicaSets.get(set)?.master).toBe("uuid-2");
   });

@@ -100,7 +100,7 @@ test("replicasets name assigns a valid, unique name", async () => {
   );
 });
 
-test("version show lists each node with its role", async () => {
+test("topology show lists each node with its role", async () => {
   expect(await muster("topology show")).toBe(
     "muster: no topology version is applied yet; run `muster topology apply` to create the first",
   );

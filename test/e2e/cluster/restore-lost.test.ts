@@ -58,7 +58,7 @@ test("one command restores all lost data, continues past a failure, and spares w
     `echo '{ instances: { solo: { ${signer} } }, scaling_groups: { farm: { size: 2, ${signer} } } }' | muster apply -f -`,
   );
   const instances = (await listed()).flatMap(({ kind, name }) => (kind === "instance" ? name : []));
-  for (const name of instances) await typed(`muster instances backup ${name}`);
+  for (const name of instances) await typed(`muster instances snapshot ${name}`);
   await typed("muster backup save registry.backup");
   await host.stop("SIGKILL");
   await killProcessesUnder(root);

@@ -31,7 +31,7 @@ export const VM_SKIP_REASON = existsSync(KERNEL_DIRECTORY)
 /** Minimum memory with which the test guest boots. */
 export const GUEST_MIB = 128;
 
-/** Builds a minimal Linux guest in the directory and returns its fields for the `systems` setting. */
+/** Builds a minimal Linux guest in the directory and returns its fields for the `images` setting. */
 export async function makeGuest(
   directory: string,
   { withGuestAgent = false } = {},

@@ -758,58 +758,21 @@ describe("images", () => {
 });
 
 describe("renamed settings", () => {
-  const images = [{ name: "none", kind: "fake" }];
-  const json = JSON.stringify(images);
-  const expected = { instances: { imageSettings: images }, database: { busyTimeoutMs: 7000 } };
-
-  test.each([
-    { images, database: { busy_timeout_s: 7 } },
-    { systems: images, database: { patience_s: 7 } },
-  ])("are read from the file %j, and printed under their old keys", (content) => {
-    const argv = ["--config", file(content)];
-    expect(readConfig(argv, {})).toMatchObject({ config: expected });
-    const output = printed([...argv, "--print-config"]);
-    expect(JSON.parse(output)).toMatchObject({ systems: images, database: { patience_s: 7 } });
-    expect(output).not.toMatch(/"images"|"busy_timeout_s"/);
-  });
-
-  test("are read from flags and variables under both names", () => {
-    expect(config(["--images", json, "--database-busy-timeout-s", "7"])).toMatchObject(expected);
-    expect(config(["--systems", json, "--database-patience-s", "7"])).toMatchObject(expected);
-    expect(config([], { MUSTER_IMAGES: json, MUSTER_DATABASE_BUSY_TIMEOUT_S: "7" })).toMatchObject(expected);
-    expect(config([], { MUSTER_SYSTEMS: json, MUSTER_DATABASE_PATIENCE_S: "7" })).toMatchObject(expected);
-  });
-
-  test("are overridden by a later source that uses the other name", () => {
-    const env = { MUSTER_IMAGES: "[]", MUSTER_DATABASE_PATIENCE_S: "9" };
-    expect(config(["--systems", json, "--database-busy-timeout-s", "7"], env)).toMatchObject(expected);
-  });
-
-  test("are refused if one source has both names", () => {
-    const path = file({ images, systems: images });
-    const argv = ["--config", path, "--images", json, "--systems", json];
-    expect(problems(argv, { MUSTER_IMAGES: json, MUSTER_SYSTEMS: json })).toEqual([
-      `${path}: \`images\` and ${path}: \`systems\` are the same setting; remove one of them`,
-      "MUSTER_IMAGES and MUSTER_SYSTEMS are the same setting; remove one of them",
-      "--images and --systems are the same setting; remove one of them",
+  test("are refused under their old names, which every source maps to the new ones", () => {
+    const path = file({ systems: [], database: { patience_s: 7 } });
+    const argv = ["--config", path, "--systems", "[]", "--database-patience-s=7"];
+    expect(problems(argv, { MUSTER_SYSTEMS: "[]" })).toEqual([
+      `${path}: \`systems\` is not a known key; it was renamed to images`,
+      `${path}: \`database.patience_s\` is not a known key; it was renamed to database.busy_timeout_s`,
+      "MUSTER_SYSTEMS is not a known variable; it was renamed to MUSTER_IMAGES",
+      "--systems is not a known flag; it was renamed to --images",
+      "--database-patience-s is not a known flag; it was renamed to --database-busy-timeout-s",
     ]);
   });
 
-  test.each(["images", "systems"])("report a bad value under the typed name %s", (name) => {
-    const path = file({ [name]: 1 });
-    const variable = `MUSTER_${name.toUpperCase()}`;
-    expect(problems(["--config", path])).toEqual([`${path}: \`${name}\`: 1 must be array`]);
-    expect(problems([], { [variable]: "1" })).toEqual([`${variable}: 1 must be array`]);
-    expect(problems([`--${name}`, "1"])).toEqual([`--${name}: 1 must be array`]);
-  });
-
-  test("appear in help and suggestions only under their new names", () => {
-    const help = printed(["--help"]);
-    expect(help).toMatch(/--database-busy-timeout-s N.*--images JSON/s);
-    expect(help).not.toMatch(/--systems|--database-patience-s/);
-    expect(problems(["--image", json])).toEqual(["--image is not a known flag; did you mean --images?"]);
-    const typos = problems(["--config", file({ system: [] }), "--system", json], { MUSTER_SYSTEM: json });
-    expect(typos.join("\n")).not.toMatch(/systems/i);
+  test("are printed under their new names", () => {
+    const content = { images: [{ name: "none", kind: "fake" }], database: { busy_timeout_s: 7 } };
+    expect(JSON.parse(printed(["--config", file(content), "--print-config"]))).toMatchObject(content);
   });
 });
 

@@ -14,7 +14,7 @@ function warningsOf(work: () => unknown): string[] {
 }
 
 test.each([
-  ["instances create a --image x --system y", ["--image"]],
+  ["instances create a --image x --image y", ["--image"]],
   ["instances modify a --env A=1 --env B=2 --env A=3", ["--env A"]],
   ["--url unix:a status --url unix:b", ["--url"]],
   ["instances modify a --vcpus 2 --vcpus 2 --unset A --unset B", []],

@@ -38,10 +38,10 @@ test("the orchestrator's commands are behind one line of the main help", () => {
 });
 
 test.each(allCommands(program).slice(1).map(commandPath))(
-  "%s --help has examples that parse, and no common flags or legacy names",
+  "%s --help has examples that parse, and no common flags",
   (path) => {
     const { output } = parse(`${path} --help`);
-    expect(output).not.toMatch(/^ {2}--(url|insecure|copies|promise|system)\b|^(Usage:| {2}\w+)[ \w-]*\|/m);
+    expect(output).not.toMatch(/^ {2}--(url|insecure)\b/m);
     expect(examplesIn(output)).not.toEqual([]);
     for (const example of examplesIn(output)) {
       const { command, error } = parse(example);
@@ -65,30 +65,4 @@ test.each([
   ["muster jobs frobnicate", "Available commands: list, show, wait, cancel"],
 ])("%s gets a suggestion", (line, suggestion) => {
   expect(parse(line).error?.message).toContain(suggestion);
-});
-
-test.each([
-  ["authority renew", "ca renew"],
-  ["version", "topology diff"],
-  ["version rollback 3", "topology rollback 3"],
-  ["elastic create a --system b", "scaling-groups create a --image b"],
-  ["cluster set --copy-after-ms 5000", "cluster set --rebuild-after-ms 5000"],
-  ["databases create a --copies 2 --promise safe", "databases create a --replicas 2 --durability safe"],
-  ["databases change a --copies=2 --promise=safe", "databases change a --replicas 2 --durability safe"],
-  ["databases renew a --dry-run", "databases resync a --dry-run"],
-  ["databases switch a --no-wait", "databases switchover a --no-wait"],
-  ["instances create a --system b", "instances create a --image b"],
-  ["instances remake a", "instances rebuild a"],
-  ["instances replica a --anew", "instances replica a --resync"],
-  ["replicasets create a b --master b", "replicasets create a b --primary b"],
-  ["replicasets master a", "replicasets primary a"],
-  ["replicasets promise a safe", "replicasets durability a safe"],
-  ["services clusters", "services groups"],
-])("the released form `%s` means `%s`", (...lines) => {
-  const [released, current] = lines.map((line) => {
-    const { command } = parse(`muster ${line}`);
-    return command && [commandPath(command), command.processedArgs, command.opts()];
-  });
-  expect(released).not.toBeNull();
-  expect(released).toEqual(current);
 });
