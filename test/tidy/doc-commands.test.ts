@@ -1,5 +1,9 @@
 import { expect, test } from "vitest";
 
+import { allCommands, commandPath } from "#agent/cli/command/command-tree.ts";
+import { musterCommand } from "#agent/cli/root-command.ts";
+import { helpText } from "#agent/config/help-text.ts";
+import { SETTING_KEYS } from "#agent/config/schema.ts";
 import { commandsIn, validateQuotedCommand } from "#test/support/manual/parse-command.ts";
 import { UNTESTED_COMMANDS } from "#test/support/manual/untested-doc-commands.ts";
 import {
@@ -27,10 +31,42 @@ test("every documented command parses", () => {
   expect(parseErrors(commands)).toEqual([]);
 });
 
-test("every command in the manuals of the released versions still parses", () => {
-  const lines = read("test/package/released/manual-commands.txt").match(/(?<=^muster ).*/gm) ?? [];
-  expect(lines.length).toBeGreaterThan(80);
-  expect(parseErrors(lines.map((line) => line.split(" ")))).toEqual([]);
+/** Returns the words after `start` of each line that begins with it, in a list of what the previous release showed. */
+function releasedLines(file: string, start: string): readonly (readonly string[])[] {
+  const lines = read(`test/package/released/${file}`).split("\n");
+  return lines.map((line) => line.split(" ")).flatMap(([first, ...rest]) => (first === start ? [rest] : []));
+}
+
+test("every command in the manual of the previous release still parses", () => {
+  const commands = releasedLines("manual-commands.txt", "muster");
+  expect(commands.length).toBeGreaterThan(200);
+  expect(parseErrors(commands)).toEqual([]);
+});
+
+test("every command and flag in the help of the previous release still exists", () => {
+  const flagsByCommand = new Map<string, readonly (string | undefined)[]>(
+    allCommands(musterCommand()).map((command) => [
+      commandPath(command),
+      command.options.flatMap(({ short, long }) => [short, long]),
+    ]),
+  ).set("muster agent", helpText().match(/(?<=^ {2}|, )-[\w-]+/gm) ?? []);
+  const lines = releasedLines("help-names.txt", "muster");
+  expect(lines.length).toBeGreaterThan(200);
+  const missing = lines.flatMap((words) => {
+    const path = ["muster", ...words.filter((word) => !word.startsWith("-"))].join(" ");
+    const flags = flagsByCommand.get(path);
+    if (flags === undefined) return [path];
+    return words
+      .filter((word) => word.startsWith("-") && !flags.includes(word))
+      .map((flag) => `${path} ${flag}`);
+  });
+  expect(missing).toEqual([]);
+});
+
+test("every setting of the previous release still exists", () => {
+  const keys = releasedLines("help-names.txt", "setting").flat();
+  expect(keys.length).toBeGreaterThan(50);
+  expect(SETTING_KEYS).toEqual(expect.arrayContaining(keys));
 });
 
 test.each(["zoness", "zones make x", "members --jsno", "agent --log-levle info"])(
