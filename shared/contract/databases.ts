@@ -100,22 +100,12 @@ const Moment = Type.Union([Type.Integer({ minimum: 0, maximum: 2 ** 45 }), Type.
     "For PostgreSQL: the moment to restore, in epoch milliseconds. Default: a backup's own time, or a database's latest.",
 });
 
-const REPLICA_COUNT = { minimum: 1, maximum: REPLICA_SET_NODES_MAX };
-
-const ReplicaCountFields = {
-  replicas: Type.Optional(
-    Type.Integer({
-      ...REPLICA_COUNT,
-      description: "Number of replicas, including the primary. Since 0.4.0.",
-    }),
-  ),
-  copies: Type.Optional(Type.Integer({ ...REPLICA_COUNT, description: "Older name of `replicas`." })),
-};
-
-const DurabilityFields = {
-  durability: Type.Optional(Type.Enum(["fast", "safe"], { description: "Durability mode. Since 0.4.0." })),
-  promise: Type.Optional(Type.Enum(["fast", "safe"], { description: "Older name of `durability`." })),
-};
+const ReplicaCount = Type.Integer({
+  minimum: 1,
+  maximum: REPLICA_SET_NODES_MAX,
+  description: "Number of replicas, including the primary.",
+});
+const Durability = Type.Enum(["fast", "safe"], { description: "Durability mode." });
 
 const Options = Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.Unknown());
 const Tls = Type.Enum(["off", "optional", "required"], {
@@ -140,7 +130,7 @@ export const NewDatabase = Type.Object({
   name: Type.String({ pattern: SET_NAME }),
   engine: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
   /** Defaults to 3, or the number of hosts if smaller. */
-  ...ReplicaCountFields,
+  replicas: Type.Optional(ReplicaCount),
   /** Memory for the new database's data, in MiB. */
   memory_mb: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 32 })),
   disk_mb: Type.Optional(DiskMib),
@@ -148,7 +138,7 @@ export const NewDatabase = Type.Object({
   version: Type.Optional(
     Type.Integer({ ...MajorVersion, description: "PostgreSQL only: the major version. Since 0.6.0." }),
   ),
-  ...DurabilityFields,
+  durability: Type.Optional(Durability),
   /** Proxy port on every host. Defaults to a free port. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
   from: Type.Optional(
@@ -198,7 +188,7 @@ export const CutoverRequest = Type.Union([
 ]);
 
 /** Body of POST databases/sets/{name}/scale, which sets the number of members in a replica set. */
-export const ScaleRequest = Type.Object(ReplicaCountFields);
+export const ScaleRequest = Type.Object({ replicas: ReplicaCount });
 
 /** Body of POST databases/sets/{name}/switch, which makes a replica the primary. */
 export const SwitchoverRequest = Type.Union([
@@ -223,8 +213,8 @@ export const UpgradeRequest = Type.Union([
 /** PATCH databases/sets/{name}: omitted fields are unchanged. */
 export const DatabaseChange = Type.Object({
   name: Type.Optional(Type.String({ pattern: SET_NAME })),
-  ...DurabilityFields,
-  ...ReplicaCountFields,
+  durability: Type.Optional(Durability),
+  replicas: Type.Optional(ReplicaCount),
   /** Port on every host that proxies to the primary. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
   /** Port on every host that proxies to a read-only replica; null for none. */

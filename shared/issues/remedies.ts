@@ -113,7 +113,7 @@ export function scaleDatabase(set: Named, replicas: number): Remedy {
   return remedy(
     `databases scale ${cliName(set)} ${replicas}`,
     { label: `Scale to ${replicas} replicas`, done: `Database ${set.name} has ${replicas} replicas` },
-    { method: "POST", path: `${setPath(set)}/scale`, body: { copies: replicas } },
+    { method: "POST", path: `${setPath(set)}/scale`, body: { replicas } },
   );
 }
 

@@ -164,14 +164,14 @@ function Actions({ name, replicaset, nodes, copies: replicas }: DatabaseAccess) 
         {...withLossPreview((values) =>
           nativeRequest("POST /databases/sets/:set/scale", {
             set: replicaset,
-            body: { copies: Number(values("copies")) },
+            body: { replicas: Number(values("replicas")) },
           }),
         )}
         done={`${name} is scaled`}
       >
         <Field
           label="Replicas"
-          name="copies"
+          name="replicas"
           type="number"
           min={1}
           defaultValue={String(replicas ?? nodes.length)}

@@ -108,8 +108,8 @@ function Create() {
       body: {
         name: values("name"),
         engine: values("engine"),
-        copies: Number(values("copies")),
-        promise: values("promise") as BodyOf<"POST /databases">["promise"],
+        replicas: Number(values("replicas")),
+        durability: values("durability") as BodyOf<"POST /databases">["durability"],
         memory_mb: numberOrNone(values("memory")),
         disk_mb: diskGib && diskGib * 1024,
         extensions: values("extensions").match(/[^\s,]+/g) ?? undefined,
@@ -157,13 +157,13 @@ function CreateFields() {
       <Field
         label="Replicas"
         hint="Including the primary."
-        name="copies"
+        name="replicas"
         type="number"
         min={1}
         max={hosts.length}
         defaultValue={String(Math.min(3, hosts.length))}
       />
-      <SelectField key={defaultDurability} label="Durability" name="promise">
+      <SelectField key={defaultDurability} label="Durability" name="durability">
         {Object.entries(DURABILITIES).map(([value, label]) => (
           <option key={value} value={value} selected={value === defaultDurability}>
             {label}

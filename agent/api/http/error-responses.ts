@@ -157,8 +157,10 @@ function badField(
   validation: NonNullable<FastifyError["validation"]>,
   context: FastifyError["validationContext"],
 ): BadField {
-  // A union fails once per alternative; the deepest error belongs to the intended one.
-  const [first] = validation.toSorted((a, b) => depthOf(b) - depthOf(a));
+  // A union fails once per alternative; the deepest error belongs to the intended one, which is never null.
+  const [first] = validation.toSorted(
+    (a, b) => depthOf(b) - depthOf(a) || Number(expectsNull(a)) - Number(expectsNull(b)),
+  );
   if (first === undefined) return { field: context ?? "request", rule: "is not valid" };
   const missing = first.params["missingProperty"] ?? first.params["additionalProperty"];
   const steps = first.instancePath.split("/").slice(1).map(unescapePointer);
@@ -176,6 +178,10 @@ type Violation = NonNullable<FastifyError["validation"]>[number];
 
 function depthOf({ instancePath }: Violation): number {
   return instancePath.split("/").length;
+}
+
+function expectsNull({ params }: Violation): boolean {
+  return params["type"] === "null";
 }
 
 function ruleOf(first: Violation, all: readonly Violation[]): string {

@@ -16,7 +16,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { warningsOf } from "./backup-lookup.ts";
 import { uploadedDump } from "./database-list-and-backups.ts";
 import { jobStarter } from "./database-lookup.ts";
-import { requireStorageFields, withStoredNames } from "./database-replica-sets.ts";
+import { requireStorageFields } from "./database-replica-sets.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { defineRoutes, WRITE } from "./route-access.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
@@ -107,9 +107,9 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
   const defaultCount =
     saved === undefined ? Math.min(REPLICAS_DEFAULT, registry.members.size) : Math.min(saved.copies, alive);
   const {
-    copies: replicas = Math.max(1, defaultCount),
-    promise: durability = saved?.promise ?? ENGINES[engine].defaultDurability,
-  } = withStoredNames(body);
+    replicas = Math.max(1, defaultCount),
+    durability = saved?.promise ?? ENGINES[engine].defaultDurability,
+  } = body;
   return {
     replicaset: crypto.randomUUID(),
     name,

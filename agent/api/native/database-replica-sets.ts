@@ -12,7 +12,7 @@ import { backupJobOnBestNode } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { jobStarter, requireDatabase } from "./database-lookup.ts";
-import { DEFAULT_ENGINE, ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { DEFAULT_ENGINE, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { refusedFieldOf, storageFieldsIn, type StorageFields } from "#shared/model/storage-fields.ts";
 
 const MIB = 2 ** 20;
@@ -33,8 +33,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { id: replicaset, name } = requireDatabase(queries, request.params.set);
-      const { copies: count } = withStoredNames(request.body);
-      if (count === undefined) throw new AppError("bad_request", { field: "replicas", rule: "is required" });
+      const { replicas: count } = request.body;
       const uuids = Array.from({ length: count }, () => crypto.randomUUID());
       const order = { what: "scale_database", replicaset, count, uuids } as const;
       return startJob(request, reply, databaseJobSpec(order, name));
@@ -65,13 +64,8 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
     .about(`Set an option to null to restore its default. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
       const { id: replicaset, name, options, engine } = requireDatabase(queries, request.params.set);
-      const { copies: count, memory_mb: memory, disk_mb: _disk, ...changes } = withStoredNames(request.body);
+      const { replicas: count, durability, memory_mb: memory, disk_mb: _disk, ...changes } = request.body;
       const storage = requireStorageFields(engine ?? DEFAULT_ENGINE, request.body);
-      if ("version" in request.body && engine !== undefined && ENGINES[engine].hasStorageFields)
-        throw new AppError("bad_request", {
-          field: "version",
-          rule: "cannot be changed; copy the data into a new database",
-        });
       changes.options &&= restoreMaskedSecrets(changes.options, options);
       if (Object.keys(request.body).length === 0)
         throw new AppError("bad_request", {
@@ -81,7 +75,15 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       const uuids = Array.from({ length: count ?? 0 }, () => crypto.randomUUID());
       const scale = { what: "scale_database", replicaset, count: count ?? 0, uuids } as const;
       const limit = memory === undefined ? {} : { memory: memory === null ? null : memory * MIB };
-      const order = { what: "change_database", replicaset, ...changes, ...limit, ...storage } as const;
+      const mode = durability && { promise: durability };
+      const order = {
+        what: "change_database",
+        replicaset,
+        ...changes,
+        ...mode,
+        ...limit,
+        ...storage,
+      } as const;
       const after = count === undefined ? [] : [orderStep(scale)];
       const isScaled = count !== undefined && Object.keys(request.body).length === 1;
       const spec = isScaled ? databaseJobSpec(scale, name) : databaseJobSpec(order, name, { after });
@@ -139,28 +141,4 @@ export function requireStorageFields(
   const refusal = refusedFieldOf(engine, { ...storage, memory: memory && memory * MIB }, options);
   if (refusal !== null) throw new AppError("bad_request", refusal);
   return storage;
-}
-
-type AliasedFields = Pick<
-  Type.Static<typeof DatabaseChange>,
-  "replicas" | "copies" | "durability" | "promise"
->;
-
-/** Renames the request fields `replicas` and `durability` to their older names, which jobs and records use. */
-export function withStoredNames<T extends AliasedFields>({ replicas, durability, ...rest }: T) {
-  if (replicas !== undefined && "copies" in rest)
-    throw new AppError("bad_request", {
-      field: "copies",
-      rule: "is the older name of replicas; send only one of them",
-    });
-  if (durability !== undefined && "promise" in rest)
-    throw new AppError("bad_request", {
-      field: "promise",
-      rule: "is the older name of durability; send only one of them",
-    });
-  return {
-    ...rest,
-    ...(replicas !== undefined && { copies: replicas }),
-    ...(durability !== undefined && { promise: durability }),
-  };
 }

@@ -60,10 +60,14 @@ import type { NativeDeps } from "./native-deps.ts";
 import { backupCoverageRoutes } from "./backup-coverage.ts";
 import { backupIncarnationRoutes } from "./backup-incarnations.ts";
 import { leftoverRoutes } from "./leftovers.ts";
+import { acceptOldRequestFields } from "./legacy/old-request-fields.ts";
+import { refuseUnknownFields } from "./unknown-fields.ts";
 
 /** muster's own API, for the CLI, probes and other agents: docs/reference/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
   trimBodies(app, { fields: ["group", "name", "to"], whole: ["manifest", "env", "files", "params"] });
+  acceptOldRequestFields(app);
+  refuseUnknownFields(app);
   registerErrorFormat(app, toNativeError, { paths: [NATIVE_PREFIX] });
   const options = { ...deps, prefix: NATIVE_PREFIX };
   await app.register(healthRoutes, options);

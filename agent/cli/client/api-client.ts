@@ -234,9 +234,7 @@ function explainResponse(
     validOrNull(NativeError, json)?.error.message ?? validOrNull(BootstrapErrorBody, json)?.description;
   if (status === 404 && message === `${path.split("?", 1)[0]} does not exist`)
     return `${message}; the agent at ${url} may be too old for this command`;
-  // The CLI sends the older field names, which all agent versions know, but the user typed the current ones.
-  const renamed = message?.replace(/^copies: /, "replicas: ").replace(/^promise: /, "durability: ");
-  return renamed ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`;
+  return message ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`;
 }
 
 function isWebAddress(url: string): boolean {

@@ -172,7 +172,7 @@ export function databaseLifecycleCommands(databases: Command): void {
         const target = await targetOf(options);
         const request = nativeRequest("POST /databases/sets/:set/scale", {
           set: name,
-          body: { copies: Number(replicas) },
+          body: { replicas: Number(replicas) },
         });
         const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
         const { log } = await runJob(target, forcedIf(isAccepted, request));
@@ -319,8 +319,8 @@ function buildChangeRequest(options: ChangeOptions): object {
     ...(options.extensions !== undefined && {
       extensions: options.extensions === "none" ? [] : (options.extensions.match(/[^\s,]+/g) ?? []),
     }),
-    ...(durability !== undefined && { promise: durability }),
-    ...(replicas !== undefined && { copies: Number(replicas) }),
+    ...(durability !== undefined && { durability }),
+    ...(replicas !== undefined && { replicas: Number(replicas) }),
     ...(port !== undefined && { port: Number(port) }),
     ...(readPort !== undefined && { read_port: readPort === "none" ? null : Number(readPort) }),
     ...(tls !== undefined && { tls }),

@@ -101,7 +101,7 @@ test.each([
   ["POST /databases", { name: "a", version: 15 }, "version: needs the engine postgres"],
   ["POST /databases", { name: "a", engine: "postgres", memory_mb: 8 }, "memory: must be at least 64M"],
   ["PATCH /databases/sets/shop", { extensions: [] }, "extensions: needs the engine postgres"],
-  ["PATCH /databases/sets/blog", { version: 17 }, "version: cannot be changed"],
+  ["PATCH /databases/sets/blog", { version: 17 }, "version: is not a known field"],
   ["PATCH /databases/sets/blog", { options: { "muster.version": null } }, "cannot contain muster.version"],
 ])("%s %j is refused", async (request, body, reason) => {
   expect(await errorOf(request.replace(" ", ` ${NATIVE}`), body)).toContain(reason);

@@ -130,7 +130,7 @@ describe("a dry run", () => {
     const cases: readonly (readonly [request: string, loss: RegExp, body?: object])[] = [
       [`DELETE ${shop}`, /^Database shop \(6000 keys, 60.0 MiB\) is deleted .* A final backup is kept\.$/],
       [`DELETE ${shop}?backup=false`, /No final backup is taken/],
-      [`POST ${shop}/scale`, /^The replica of database shop on host-1.example is deleted/, { copies: 1 }],
+      [`POST ${shop}/scale`, /^The replica of database shop on host-1.example is deleted/, { replicas: 1 }],
       [`PATCH ${shop}`, /uses 60.0 MiB of memory. With a limit of 8.0 MiB/, { memory_mb: 8 }],
       [`PATCH ${shop}`, /former password/, { new_password: true }],
       [`PATCH ${shop}`, /^$/, { memory_mb: 128 }],
@@ -464,7 +464,10 @@ describe.each([
       expect(job).toMatchObject({ ops: [{ steps: [{ order }] }] });
     }
     const refused = await call(request, { ...base, [current]: value, [older]: value });
-    expect([refused.statusCode, refused.body]).toEqual([400, expect.stringContaining("send only one")]);
+    expect([refused.statusCode, refused.body]).toEqual([
+      400,
+      expect.stringContaining(`${older}: is not a known field`),
+    ]);
   });
 });
 
@@ -480,7 +483,8 @@ test("the CLI's refusal of a new database names the flag and its limit", async (
 
 test("a change to safe needs force while an unmanaged user may write, whatever applies it", async () => {
   report({ keys: 1, memory: MIB }, { otherWriters: ["legacy"] });
-  const change = (path: string) => call(`PATCH ${path}/muster/v1/databases/sets/shop`, { promise: "safe" });
+  const change = (path: string) =>
+    call(`PATCH ${path}/muster/v1/databases/sets/shop`, { durability: "safe" });
   expect((await change("")).body).toMatch(/logged in as legacy can bypass .* --force/);
   await submit({
     type: "replicaset.update",

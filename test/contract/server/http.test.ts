@@ -262,6 +262,7 @@ describe("limits and error formats", () => {
   });
 
   test("the request log has user and path but no secrets", async () => {
+    await get("/muster/v1/members");
     await get("/muster/v1/members?token=hush");
     const [line] = api.log.matching("request");
     expect(line?.level).toBe("debug");

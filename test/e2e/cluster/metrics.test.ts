@@ -18,7 +18,7 @@ beforeAll(async () => {
   });
   await agent.start();
   await formCluster([agent]);
-  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
+  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", replicas: 1 }));
   const spec = {
     __version__: 1,
     mode: "create",

@@ -62,7 +62,7 @@ test("creation rolls back on all hosts if one fails, and a retry succeeds", asyn
     await mkdir(directory, { recursive: true });
     await writeFile(join(directory, "once"), "in the way");
   }
-  const spec = { name: "once", copies: 3 };
+  const spec = { name: "once", replicas: 3 };
   const ordered = await first.post("/muster/v1/databases", spec);
   // The leader may not have received the list of ports in use yet.
   await expect(untilJobSucceeds(first, ordered)).rejects.toThrow(/EEXIST|is in use by another program/);
@@ -84,7 +84,7 @@ test.each(["redis", "tarantool"])(
   async (engine) => {
     const [first, second] = agents as [AgentProcess, AgentProcess];
     const name = `shop-${engine}`;
-    const spec = { name, engine, copies: 3, memory_mb: 64 };
+    const spec = { name, engine, replicas: 3, memory_mb: 64 };
     await createDatabase(first, spec);
     const access = await accessTo(second, name);
     expect(access).toMatchObject({ name, engine, user: name, nodes: [{ takes_writes: true }, {}, {}] });
@@ -161,7 +161,7 @@ test("a lost host's replica is recreated elsewhere, and the old one is retired w
   await using cleanup = new AsyncDisposableStack();
   cleanup.defer(() => vi.waitFor(() => configure(first, { failed_after_ms, copy_after_ms }), LONG));
   await configure(first, { failed_after_ms: 1000, copy_after_ms: 1000 });
-  await createDatabase(first, { name: "kept", copies: 3 });
+  await createDatabase(first, { name: "kept", replicas: 3 });
   const before = await accessTo(first, "kept");
   await using client = new RedisClient({ name: "kept", password: before.password ?? "" });
   await client.write(before.nodes[0]?.address ?? "", "a", "x");

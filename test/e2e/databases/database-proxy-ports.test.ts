@@ -58,7 +58,7 @@ test.each(["redis", "tarantool"])(
   async (engine) => {
     const [first, second, third] = agents;
     const name = `shop-${engine}`;
-    await done(await first.post("/muster/v1/databases", { name, engine, copies: 3, memory_mb: 64 }));
+    await done(await first.post("/muster/v1/databases", { name, engine, replicas: 3, memory_mb: 64 }));
     const access = await accessTo(first, name);
     const at = (agent: AgentProcess) => `${agent.address}:${access.port}`;
 

@@ -78,7 +78,7 @@ describe.each(["redis", "tarantool"])("%s", (engine) => {
     for (const [name, replicas] of Object.entries({ shop: 3, cache: 1 })) {
       await untilJobSucceeds(
         first,
-        await first.post("/muster/v1/databases", { name, engine, copies: replicas, memory_mb: 64 }),
+        await first.post("/muster/v1/databases", { name, engine, replicas, memory_mb: 64 }),
       );
       const { user, password, port } = await accessTo(first, name);
       const login = { name: user ?? "", password: password ?? "" };

@@ -115,7 +115,7 @@ async function write(
 
 test("no acknowledged write is lost when the primary's host crashes", async () => {
   const [asked] = agents as [AgentProcess];
-  const spec = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
+  const spec = { name: "ledger", engine: "redis", replicas: 3, durability: "safe" };
   await untilJobSucceeds(asked, await asked.post("/muster/v1/databases", spec));
   access = await seenBy(asked);
 

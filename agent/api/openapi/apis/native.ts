@@ -22,7 +22,7 @@ export const NATIVE: ApiDescription = {
   title: "muster's native API",
   about: `muster's own API: hosts, settings, databases, images, secrets, instances, scaling groups, networks, users, services, jobs and backups.
 
-Fields that end in \`_ms\` are in milliseconds, and timestamps count from the Unix epoch. Sizes are in bytes, or in MiB if the field ends in \`_mb\`. Unknown values are null. In a request body, null is treated as omitted unless the field defines a meaning for it.
+Fields that end in \`_ms\` are in milliseconds, and timestamps count from the Unix epoch. Sizes are in bytes, or in MiB if the field ends in \`_mb\`. Unknown values are null. In a request body, null is treated as omitted unless the field defines a meaning for it. A request with an unknown field in its body or query is refused.
 
 In an error response, \`error.code\` is a stable name such as \`member_not_found\` or \`quorum_lost\`, \`error.facts\` contains the details, and \`error.message\` is human-readable.`,
   base: "/muster/v1",
