@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
+import { decodeTextFile } from "#shared/lib/decode-text.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { LoginKey } from "./database-login-cipher.ts";
 
@@ -113,9 +114,7 @@ async function readKey(path: string): Promise<LoginKey> {
   await using file = await open(path, "r");
   const { mode, size } = await file.stat();
   if (size > FILE_BYTES_MAX) throw new Error("the file is too large to be a key");
-  const text = await file.readFile("latin1");
-  // An editor may have added a byte order mark, changed line endings or saved the key as UTF-16.
-  const secret = Buffer.from(text.replaceAll(/[^\w-]/g, ""), "base64url");
+  const secret = Buffer.from(decodeTextFile(await file.readFile()), "base64url");
   if (secret.length !== 32) throw new Error("the file does not contain a valid key");
   if ((mode & GROUP_OTHER_BITS) !== 0) await chmod(path, MODE);
   return new LoginKey(secret);

@@ -40,7 +40,6 @@ test.each([
   ["with a byte-order mark", (text: string) => Buffer.from(`\uFEFF${text}`)],
   ["with CRLF line endings", (text: string) => Buffer.from(text.replaceAll("\n", "\r\n"))],
   ["in UTF-16", (text: string) => Buffer.from(`\uFEFF${text}`, "utf16le")],
-  ["in UTF-16 without a BOM", (text: string) => Buffer.from(text, "utf16le")],
   [
     "with tabs and blanks",
     (text: string) => Buffer.from(text.replaceAll(" ", "\t ").replaceAll("\n", " \n  ")),

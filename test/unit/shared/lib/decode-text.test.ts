@@ -11,7 +11,6 @@ const utf16 = (text: string) => Buffer.from(text, "utf16le");
 test.each([
   ["UTF-8", utf8("Größe\n2\n")],
   ["UTF-8 with a BOM", utf8("\uFEFFGröße\n2\n")],
-  ["UTF-16", utf16("Größe\n2\n")],
   ["UTF-16 with a BOM", utf16("\uFEFFGröße\n2\n")],
   ["big-endian UTF-16", utf16("\uFEFFGröße\n2\n").swap16()],
   ["UTF-8 with CRLF", utf8("Größe\r\n2\r\n")],
@@ -19,6 +18,19 @@ test.each([
   ["UTF-8 with mixed line endings", utf8("Größe\r\n2\r")],
 ])("decodes text in %s", (_how, bytes) => {
   expect(decodeTextFile(bytes)).toBe("Größe\n2\n");
+});
+
+test.each([
+  ["UTF-16 without a BOM", utf16("secret\n")],
+  ["big-endian UTF-16 without a BOM", utf16("secret\n").swap16()],
+  ["UTF-32", Buffer.from("fffe000061000000", "hex")],
+])("rejects %s, whose bytes are valid in another encoding", (_how, bytes) => {
+  expect(() => decodeTextFile(bytes)).toThrow("UTF-32, or UTF-16 without a byte order mark");
+});
+
+test("rejects truncated UTF-16, but keeps a replacement character that the file has", () => {
+  expect(() => decodeTextFile(utf16("\uFEFFa\nb").subarray(0, -1))).toThrow("(line 2)");
+  expect(decodeTextFile(utf8("a\uFFFD"))).toBe("a\uFFFD");
 });
 
 test("decodes an empty file as an empty string", () => {

@@ -70,7 +70,7 @@ export async function runScript(
 
 async function* partsOf({ format, content }: Script): AsyncGenerator<readonly ScriptPart[]> {
   const scanner = new ScriptScanner();
-  const decoder = format.mark && new TextDecoder(format.mark.encoding, { fatal: true });
+  const decoder = format.mark === null ? null : new TextDecoder(format.mark, { fatal: true });
   let held = "";
   for await (const chunk of content) {
     const bytes = decoder === null ? chunk : Buffer.from(decoder.decode(chunk, { stream: true }));

@@ -1,3 +1,5 @@
+import { getBOMEncoding, legacyHookDecode } from "@exodus/bytes/encoding-lite.js";
+
 import { WHOLE_SERVER } from "./script-review.ts";
 
 /** How many bytes at the start of a file show its format. */
@@ -5,8 +7,8 @@ export const HEAD_BYTES = 4096;
 
 export interface ScriptFormat {
   readonly type: "script";
-  /** The encoding that a byte-order mark states, and the mark's length. */
-  readonly mark: { readonly encoding: string; readonly bytes: number } | null;
+  /** The encoding that a byte-order mark states. */
+  readonly mark: string | null;
   /** Whether every line feed has become CR LF, as in the output of pg_dump on Windows. */
   readonly hasWindowsLines: boolean;
 }
@@ -15,8 +17,6 @@ type DumpFormat =
   | { readonly type: "archive"; readonly format: "custom" | "tar" }
   | ScriptFormat
   | { readonly type: "unusable"; readonly reason: string };
-
-const MARKS = { "utf-8": [0xef, 0xbb, 0xbf], "utf-16le": [0xff, 0xfe], "utf-16be": [0xfe, 0xff] };
 
 export function dumpFormatOf(head: Uint8Array): DumpFormat {
   const { mark, text } = decode(head);
@@ -48,10 +48,5 @@ export function isFromPostgres(head: Uint8Array): boolean {
 }
 
 function decode(head: Uint8Array): Pick<ScriptFormat, "mark"> & { readonly text: string } {
-  const [encoding, bytes = []] =
-    Object.entries(MARKS).find(([, mark]) => mark.every((byte, at) => head[at] === byte)) ?? [];
-  return {
-    mark: encoding === undefined ? null : { encoding, bytes: bytes.length },
-    text: new TextDecoder(encoding).decode(head.subarray(0, HEAD_BYTES)),
-  };
+  return { mark: getBOMEncoding(head), text: legacyHookDecode(head.subarray(0, HEAD_BYTES)) };
 }
