@@ -9,6 +9,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting } from "#agent/ports/backup-store.ts";
 import type { S3Credentials } from "#shared/lib/s3-credentials.ts";
 import { readS3Credentials } from "./s3-key-file.ts";
+import { elementsIn, parseXml, textIn, type XmlNode } from "./s3-xml.ts";
 
 const REQUEST_MS_MAX = 900_000;
 const IDLE_MS_MAX = 30_000;
@@ -138,17 +139,17 @@ export class BucketClient {
     const { statusCode: status = 0, headers } = response;
     // Google Cloud Storage returns 404 for deleting a missing key, where S3 returns 204.
     if (method === "DELETE" && status === 404) return { headers, body };
+    if (method === "GET" && status < 300) return { headers, body };
     // An S3 write may fail after status 200 was sent, so look for an error in the body.
-    const hasFailed = status >= 300 || (method !== "GET" && /<Error[\s>]/.test(body.toString("utf8")));
-    if (hasFailed) throw this.#parseError(status, body.toString("utf8"));
+    const xml = parseXml(body);
+    if (status >= 300 || elementsIn(xml, "Error").length > 0) throw this.#errorOf(status, xml);
     return { headers, body };
   }
 
-  #parseError(status: number, text: string): BucketError {
-    const [code] = xmlTexts(text, "Code");
-    const [message = ""] = xmlTexts(text, "Message");
+  #errorOf(status: number, xml: XmlNode): BucketError {
+    const [code, message] = [textIn(xml, "Code"), textIn(xml, "Message")];
     const { endpoint, bucket } = this.#setting;
-    const reason = `bucket ${bucket} at ${endpoint.host} returned ${code ?? `status ${status}`}: ${message}`;
+    const reason = `bucket ${bucket} at ${endpoint.host} returned ${code || `status ${status}`}: ${message}`;
     return new BucketError(reason.slice(0, TEXT_CHARS_MAX), status, code);
   }
 
@@ -157,21 +158,6 @@ export class BucketClient {
     const { keyFile, credentials } = this.#setting;
     return credentials ?? readS3Credentials(keyFile);
   }
-}
-
-const ENTITIES: Readonly<Record<string, string>> = { lt: "<", gt: ">", quot: '"', apos: "'", amp: "&" };
-
-/** Returns the decoded text of all XML leaf elements called `name`. */
-export function xmlTexts(xml: string, name: string): readonly string[] {
-  return [...xml.matchAll(new RegExp(`<${name}>([^<]*)</${name}>`, "g"))].map(([, text = ""]) =>
-    text.replaceAll(
-      /&(?:#x([\da-f]+)|#(\d+)|(\w+));/gi,
-      (whole, hex?: string, code?: string, named?: string) => {
-        if (named !== undefined) return ENTITIES[named] ?? whole;
-        return String.fromCodePoint(hex === undefined ? Number(code) : Number.parseInt(hex, 16));
-      },
-    ),
-  );
 }
 
 /** Percent-encodes per RFC 3986, as the AWS signature requires. */

@@ -9,7 +9,8 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import { withFileCheck } from "./file-check.ts";
 import { S3Inventory, type ListedObject } from "./s3-inventory.ts";
-import { BucketClient, BucketError, xmlTexts, type Method, type RequestOptions } from "./s3-client.ts";
+import { BucketClient, BucketError, type Method, type RequestOptions } from "./s3-client.ts";
+import { elementsIn, parseXml, textIn, type XmlNode } from "./s3-xml.ts";
 import {
   MANIFEST_FILE,
   parseManifest,
@@ -153,44 +154,38 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
   }
 
   /** Names of all directories under the S3 bucket's backup prefix, including those of other programs. */
-  async listIds(signal: AbortSignal): Promise<readonly string[]> {
-    const pages = await this.#listPages({ prefix: this.#prefix, delimiter: "/" }, signal);
-    return pages.flatMap((xml) =>
-      [...xml.matchAll(/<CommonPrefixes>(.*?)<\/CommonPrefixes>/gs)].flatMap(([, inner = ""]) =>
-        xmlTexts(inner, "Prefix").map((prefix) => prefix.slice(this.#prefix.length, -1)),
-      ),
-    );
+  listIds(signal: AbortSignal): Promise<readonly string[]> {
+    const read = (page: XmlNode) =>
+      elementsIn(page, "CommonPrefixes").map((one) => textIn(one, "Prefix").slice(this.#prefix.length, -1));
+    return this.#listAll({ prefix: this.#prefix, delimiter: "/" }, read, signal);
   }
 
-  async #listObjects(below: string, signal: AbortSignal): Promise<readonly ListedObject[]> {
-    const pages = await this.#listPages({ prefix: this.#prefix + below }, signal);
-    return pages.flatMap((xml) =>
-      [...xml.matchAll(/<Contents>(.*?)<\/Contents>/gs)].flatMap(([, inner = ""]) => {
-        const text = (name: string): string => xmlTexts(inner, name)[0] ?? "";
-        return {
-          name: text("Key").slice(this.#prefix.length),
-          atMs: Date.parse(text("LastModified")),
-          bytes: Number(text("Size")),
-          etag: text("ETag"),
-          storageClass: text("StorageClass"),
-        };
-      }),
-    );
+  #listObjects(below: string, signal: AbortSignal): Promise<readonly ListedObject[]> {
+    const read = (page: XmlNode) =>
+      elementsIn(page, "Contents").map((one) => ({
+        name: textIn(one, "Key").slice(this.#prefix.length),
+        atMs: Date.parse(textIn(one, "LastModified")),
+        bytes: Number(textIn(one, "Size")),
+        etag: textIn(one, "ETag"),
+        storageClass: textIn(one, "StorageClass"),
+      }));
+    return this.#listAll({ prefix: this.#prefix + below }, read, signal);
   }
 
-  async #listPages(options: Query, signal: AbortSignal): Promise<readonly string[]> {
-    const pages: string[] = [];
-    let next: string | undefined;
+  async #listAll<T>(
+    options: Query,
+    read: (page: XmlNode) => T[],
+    signal: AbortSignal,
+  ): Promise<readonly T[]> {
+    const pages: T[][] = [];
+    let next = "";
     do {
-      const more = next === undefined ? {} : { "continuation-token": next };
-      const query = { "list-type": "2", ...options, ...more };
-      const { body } = await this.#client.request("GET", "", { query }, signal);
-      const xml = body.toString("utf8");
-      pages.push(xml);
-      next =
-        xmlTexts(xml, "IsTruncated")[0] === "true" ? xmlTexts(xml, "NextContinuationToken")[0] : undefined;
-    } while (next !== undefined);
-    return pages;
+      const query = { "list-type": "2", ...options, ...(next !== "" && { "continuation-token": next }) };
+      const page = parseXml((await this.#client.request("GET", "", { query }, signal)).body);
+      pages.push(read(page));
+      next = textIn(page, "IsTruncated") === "true" ? textIn(page, "NextContinuationToken") : "";
+    } while (next !== "");
+    return pages.flat();
   }
 
   async #upload(
@@ -213,7 +208,7 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
     if (bytes <= partBytes) etagMatches = (await send(0, {})).matches;
     else {
       const { body } = await this.#request("POST", name, { query: { uploads: "" } }, signal);
-      const [uploadId = ""] = xmlTexts(body.toString("utf8"), "UploadId");
+      const uploadId = textIn(parseXml(body), "UploadId");
       try {
         const parts = [];
         for (let at = 0; at < bytes; at += partBytes)
@@ -279,16 +274,17 @@ export class S3Store<M extends StoredBackup> implements BackupStore<M> {
         if (error instanceof BucketError) return null;
         throw error;
       });
-    const xml = response?.body.toString("utf8") ?? "";
-    const page = [...xml.matchAll(/<Upload>(.*?)<\/Upload>/gs)].flatMap(([, inner = ""]) => {
-      const [[key = ""], [uploadId = ""]] = [xmlTexts(inner, "Key"), xmlTexts(inner, "UploadId")];
-      const atMs = Date.parse(xmlTexts(inner, "Initiated")[0] ?? "") || 0;
+    if (response === null) return [];
+    const xml = parseXml(response.body);
+    const page = elementsIn(xml, "Upload").flatMap((one) => {
+      const [key, uploadId] = [textIn(one, "Key"), textIn(one, "UploadId")];
+      const atMs = Date.parse(textIn(one, "Initiated")) || 0;
       return key.startsWith(this.#prefix) && uploadId !== ""
         ? [{ name: key.slice(this.#prefix.length), uploadId, atMs }]
         : [];
     });
-    const [[key = ""], [upload = ""]] = [xmlTexts(xml, "NextKeyMarker"), xmlTexts(xml, "NextUploadIdMarker")];
-    if (xmlTexts(xml, "IsTruncated")[0] !== "true" || upload === query["upload-id-marker"]) return page;
+    const [key, upload] = [textIn(xml, "NextKeyMarker"), textIn(xml, "NextUploadIdMarker")];
+    if (textIn(xml, "IsTruncated") !== "true" || upload === query["upload-id-marker"]) return page;
     const rest = await this.#listUploads({ ...query, "key-marker": key, "upload-id-marker": upload }, signal);
     return [...page, ...rest];
   }

@@ -15,7 +15,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vit
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { BucketSetting } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { BucketClient, xmlTexts } from "#agent/lib/backup-store/s3-client.ts";
+import { BucketClient } from "#agent/lib/backup-store/s3-client.ts";
+import { elementsIn, parseXml, textIn } from "#agent/lib/backup-store/s3-xml.ts";
 import { S3Store } from "#agent/lib/backup-store/s3-store.ts";
 import { fetchBackup } from "#agent/lib/backup-store/download.ts";
 import type { NewBackup } from "#agent/lib/backup-store/store-interface.ts";
@@ -258,7 +259,9 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
   let real: BucketSetting;
   let client: BucketClient;
   const keys = async (query: Readonly<Record<string, string>>) =>
-    xmlTexts(String((await client.request("GET", "", { query }, signal)).body), "Key");
+    elementsIn(parseXml((await client.request("GET", "", { query }, signal)).body), "Key").map((one) =>
+      textIn(one, "Key"),
+    );
 
   beforeAll(async () => {
     const { endpoint, keyFile } = stack.use(await startSeaweed(join(directory, "seaweed")));
@@ -289,10 +292,10 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
     await locked.remove("real", signal);
     expect(await locked.list(signal), "a plain delete hides a locked backup").toEqual([]);
 
-    const versions = String((await admin.request("GET", "", { query: { versions: "" } }, signal)).body);
+    const versions = parseXml((await admin.request("GET", "", { query: { versions: "" } }, signal)).body);
     const removeAll = async (element: string) => {
-      for (const [, xml = ""] of versions.matchAll(new RegExp(`<${element}>(.*?)</${element}>`, "gs"))) {
-        const [[key = ""], [versionId = ""]] = [xmlTexts(xml, "Key"), xmlTexts(xml, "VersionId")];
+      for (const one of elementsIn(versions, element)) {
+        const [key, versionId] = [textIn(one, "Key"), textIn(one, "VersionId")];
         await admin.request("DELETE", key, { query: { versionId } }, signal);
       }
     };
