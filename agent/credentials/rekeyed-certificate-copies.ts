@@ -1,4 +1,8 @@
-import { generateKeyPairSync, sign, type KeyObject, type X509Certificate } from "node:crypto";
+import { generateKeyPairSync, sign, X509Certificate, type KeyObject } from "node:crypto";
+
+import { BitString, Constructed, fromBER, ObjectIdentifier, Sequence } from "asn1js";
+
+import { AppError } from "#shared/errors/app-error.ts";
 
 /** PEM certificates identical to the originals except that they use locally generated keys. */
 export interface SurrogateCertificates {
@@ -8,11 +12,7 @@ export interface SurrogateCertificates {
 }
 
 /** AlgorithmIdentifier of ecdsa-with-SHA256 (RFC 5758, section 3.2). */
-const ECDSA_SHA256 = Buffer.from("300a06082a8648ce3d040302", "hex");
-const SEQUENCE = 0x30;
-const BIT_STRING = 0x03;
-/** The tag of a TBSCertificate's version, which old certificates leave out (RFC 5280, section 4.1). */
-const VERSION = 0xa0;
+const ECDSA_SHA256 = new Sequence({ value: [new ObjectIdentifier({ value: "1.2.840.10045.4.3.2" })] });
 
 /**
  * Creates copies of certificates for use in a local TLS handshake, which needs the private key. Each key is replaced by
@@ -36,53 +36,34 @@ export function createSurrogateCertificates(
       // A certificate with no known issuer is signed with a throwaway key.
       const { privateKey } =
         issuer === null ? generateKeyPairSync("ec", { namedCurve: "P-256" }) : pairFor(issuer.publicKey);
-      return toPem(resignCertificate(certificate.raw, pairFor(certificate.publicKey).publicKey, privateKey));
+      return resignCertificate(certificate, pairFor(certificate.publicKey).publicKey, privateKey).toString();
     },
     keyOf: ({ publicKey }) =>
       pairFor(publicKey).privateKey.export({ type: "pkcs8", format: "pem" }).toString(),
   };
 }
 
-function resignCertificate(certificate: Buffer, publicKey: KeyObject, issuerKey: KeyObject): Buffer {
-  const [content = certificate] = elementsOf(certificate);
-  const fields = elementsOf(content);
-  const serial = fields[0]?.[0] === VERSION ? 1 : 0;
-  // X.509 field order: serialNumber, signature, issuer, validity, subject, subjectPublicKeyInfo.
+function resignCertificate(
+  { raw }: X509Certificate,
+  publicKey: KeyObject,
+  issuerKey: KeyObject,
+): X509Certificate {
+  const [content] = parseExactly(raw).valueBlock.value as [Sequence];
+  const fields = content.valueBlock.value;
+  // The order is version, serialNumber, signature, issuer, validity, subject, subjectPublicKeyInfo. Old certificates
+  // leave the version out (RFC 5280, section 4.1).
+  const serial = fields[0] instanceof Constructed ? 1 : 0;
   fields[serial + 1] = ECDSA_SHA256;
-  fields[serial + 5] = publicKey.export({ type: "spki", format: "der" });
-  const signed = element(SEQUENCE, fields);
-  const signature = element(BIT_STRING, [Buffer.of(0), sign("sha256", signed, issuerKey)]);
-  return element(SEQUENCE, [signed, ECDSA_SHA256, signature]);
+  fields[serial + 5] = parseExactly(publicKey.export({ type: "spki", format: "der" }));
+  const signature = new BitString({ valueHex: sign("sha256", Buffer.from(content.toBER()), issuerKey) });
+  return new X509Certificate(
+    Buffer.from(new Sequence({ value: [content, ECDSA_SHA256, signature] }).toBER()),
+  );
 }
 
-/** Returns a DER element's children with tag and length (X.690, section 8.1). OpenSSL has validated the input. */
-function elementsOf(outer: Buffer): Buffer[] {
-  const elements: Buffer[] = [];
-  for (let at = contentRangeOf(outer, 0).begin; at < outer.length;) {
-    const { end } = contentRangeOf(outer, at);
-    elements.push(outer.subarray(at, end));
-    at = end;
-  }
-  return elements;
-}
-
-function contentRangeOf(der: Buffer, at: number): { readonly begin: number; readonly end: number } {
-  const length = der.readUInt8(at + 1);
-  if (length < 0x80) return { begin: at + 2, end: at + 2 + length };
-  const bytes = length - 0x80;
-  const begin = at + 2 + bytes;
-  return { begin, end: begin + der.readUIntBE(at + 2, bytes) };
-}
-
-function element(tag: number, parts: readonly Buffer[]): Buffer {
-  const content = Buffer.concat(parts);
-  if (content.length < 0x80) return Buffer.concat([Buffer.of(tag, content.length), content]);
-  const length = Buffer.alloc(4);
-  length.writeUInt32BE(content.length);
-  const digits = length.subarray(length.findIndex((byte) => byte !== 0));
-  return Buffer.concat([Buffer.of(tag, 0x80 + digits.length), digits, content]);
-}
-
-function toPem(der: Buffer): string {
-  return `-----BEGIN CERTIFICATE-----\n${der.toString("base64").replace(/.{1,64}/g, "$&\n")}-----END CERTIFICATE-----\n`;
+/** Refuses a value that would change when it is encoded again, because its copy would prove nothing about it. */
+function parseExactly(der: Buffer): Sequence {
+  const { result } = fromBER(der, { parseEmbedded: false });
+  if (result instanceof Sequence && der.equals(Buffer.from(result.toBER()))) return result;
+  throw new AppError("access_denied", {}, "a certificate in the chain is not valid DER; have it reissued");
 }

@@ -2,8 +2,6 @@ import type { X509Certificate } from "node:crypto";
 import { duplexPair } from "node:stream";
 import { connect, createSecureContext, createServer, type SecureContextOptions } from "node:tls";
 
-import { createSurrogateCertificates } from "./rekeyed-certificate-copies.ts";
-
 /** Arbitrary SNI name (RFC 6066, section 3), sent so that the server uses the `SNICallback` context. */
 const SERVER_NAME = "cluster";
 /** OpenSSL's level for keys of at least 112 bits of security (NIST SP 800-131A). */
@@ -31,6 +29,8 @@ export async function chainRejectionReason(
   const anchors = trusted.filter((one) => ancestors.has(one));
   // Skip the costly handshake if the chain reaches no trusted CA.
   if (anchors.length === 0) return NO_AUTHORITY;
+  // Imported lazily: few clusters need the ASN.1 library, and it stays in memory once loaded.
+  const { createSurrogateCertificates } = await import("./rekeyed-certificate-copies.ts");
   const surrogates = createSurrogateCertificates((certificate) => signers.get(certificate)?.[0] ?? null);
   return verifyByHandshake({
     cert: [leaf, ...intermediates.filter((one) => ancestors.has(one))].map(surrogates.of).join(""),

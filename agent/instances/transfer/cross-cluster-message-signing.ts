@@ -8,7 +8,7 @@ import { Value } from "typebox/value";
 import { AppError } from "#shared/errors/app-error.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { deriveTlsIdentity, type TlsIdentity } from "./tls-identity.ts";
+import type { TlsIdentity } from "./tls-identity.ts";
 
 // Signed messages between clusters, in Ganeti's formats (design document "Moving instances between clusters"). A digest
 // is the HMAC-SHA-1 of a salt and a text.
@@ -106,7 +106,9 @@ export class DomainSecret {
     return name;
   }
 
-  identityOf(name: string): TlsIdentity {
+  async identityOf(name: string): Promise<TlsIdentity> {
+    // Imported lazily: few clusters need the ASN.1 library, and it stays in memory once loaded.
+    const { deriveTlsIdentity } = await import("./tls-identity.ts");
     const createdMs = Number(name.split("-")[1]) * 1000;
     const times = {
       from: new Date(createdMs - KEY_VALIDITY_MS),

@@ -79,7 +79,7 @@ export class RemoteReceiver implements AsyncDisposable {
     const secret = await DomainSecret.read(this.#options.secretPath);
     secret.checkHandshake(handshake);
     const caller = secret.verifyCertificate(certificate, clock.now());
-    const identity = secret.identityOf(secret.generateKeyName(clock.now()));
+    const identity = await secret.identityOf(secret.generateKeyName(clock.now()));
     const magic = randomBytes(16).toString("hex");
     const listener = new ImportListener(
       {

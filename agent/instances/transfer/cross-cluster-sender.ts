@@ -65,7 +65,7 @@ export class RemoteSender {
     return {
       handshake: secret.handshake(),
       x509_key_name: secret.signName(name),
-      x509_ca: secret.signCertificate(secret.identityOf(name).cert),
+      x509_ca: secret.signCertificate((await secret.identityOf(name)).cert),
     };
   }
 
@@ -75,7 +75,7 @@ export class RemoteSender {
     const secret = await DomainSecret.read(this.#options.secretPath);
     const endpoint = secret.verifyEndpoints(to.disks);
     const ca = secret.verifyCertificate(to.certificate, this.#deps.clock.now());
-    const peer = { ...endpoint, ...secret.identityOf(secret.verifyKeyName(to.key)), ca };
+    const peer = { ...endpoint, ...(await secret.identityOf(secret.verifyKeyName(to.key))), ca };
     // A previous agent run may already have handed a stopped instance over to the other cluster.
     const isDown = leaves && requireInstance(this.#deps.registry, uuid).wanted !== "up";
     if (isDown && (await this.#isCommitted(peer))) return null;

@@ -1,17 +1,16 @@
-import { createPrivateKey, createPublicKey, hkdfSync, sign, type KeyObject } from "node:crypto";
+import { createPrivateKey, createPublicKey, hkdfSync, sign, X509Certificate } from "node:crypto";
+
+import { PrivateKey, PrivateKeyInfo } from "@peculiar/asn1-pkcs8";
+import { AsnConvert, OctetString } from "@peculiar/asn1-schema";
+import * as asn1 from "@peculiar/asn1-x509";
 
 // Each end of a transfer authenticates with its own certificate (RFC 5280, version 1; RFC 8410), derived from the
-// clusters' shared secret and a name. Any host can derive it again, so no key is stored or sent.
+// clusters' shared secret and a name. Any host can derive it again, so no key is stored or sent. The other end trusts
+// exactly these bytes, so every version of muster must derive the same.
 
 const SEED_BYTES = 32;
-/** The PKCS #8 prefix of an Ed25519 seed (RFC 8410, section 7). */
-const PKCS8 = Buffer.from("302e020100300506032b657004220420", "hex");
-const ED25519 = Buffer.from("300506032b6570", "hex");
-const COMMON_NAME = Buffer.from("0603550403", "hex");
-/** X.509 encodes this year and later ones with four digits. */
-const LONG_YEARS_FROM = 2050;
-
-const TAG = { integer: 0x02, bits: 0x03, text: 0x0c, shortTime: 0x17, longTime: 0x18, list: 0x30, set: 0x31 };
+const ED25519 = new asn1.AlgorithmIdentifier({ algorithm: "1.3.101.112" });
+const COMMON_NAME = "2.5.4.3";
 
 /** The PEM-encoded key and certificate of one end of an instance transfer between clusters. */
 export interface TlsIdentity {
@@ -25,43 +24,30 @@ export function deriveTlsIdentity(
   name: string,
   { from, until }: { readonly from: Date; readonly until: Date },
 ): TlsIdentity {
-  const seed = Buffer.from(hkdfSync("sha256", secret, "", `muster transfer ${name}`, SEED_BYTES));
-  const key = createPrivateKey({ key: Buffer.concat([PKCS8, seed]), format: "der", type: "pkcs8" });
+  const seed = new OctetString(hkdfSync("sha256", secret, "", `muster transfer ${name}`, SEED_BYTES));
+  const pkcs8 = new PrivateKeyInfo({ privateKeyAlgorithm: ED25519, privateKey: new PrivateKey(derOf(seed)) });
+  const key = createPrivateKey({ key: derOf(pkcs8), format: "der", type: "pkcs8" });
+  const spki = createPublicKey(key).export({ format: "der", type: "spki" });
+  const value = new asn1.AttributeValue({ utf8String: name });
+  const subject = new asn1.Name([
+    new asn1.RelativeDistinguishedName([new asn1.AttributeTypeAndValue({ type: COMMON_NAME, value })]),
+  ]);
+  const tbsCertificate = new asn1.TBSCertificate({
+    serialNumber: Uint8Array.of(1).buffer,
+    signature: ED25519,
+    issuer: subject,
+    validity: new asn1.Validity({ notBefore: from, notAfter: until }),
+    subject,
+    subjectPublicKeyInfo: AsnConvert.parse(spki, asn1.SubjectPublicKeyInfo),
+  });
+  const signatureValue = Uint8Array.from(sign(null, derOf(tbsCertificate), key)).buffer;
+  const certificate = new asn1.Certificate({ tbsCertificate, signatureAlgorithm: ED25519, signatureValue });
   return {
     key: key.export({ format: "pem", type: "pkcs8" }).toString(),
-    cert: certificateOf(key, name, from, until),
+    cert: new X509Certificate(derOf(certificate)).toString(),
   };
 }
 
-function certificateOf(key: KeyObject, name: string, from: Date, until: Date): string {
-  const subject = der(TAG.list, der(TAG.set, der(TAG.list, COMMON_NAME, der(TAG.text, Buffer.from(name)))));
-  const content = der(
-    TAG.list,
-    der(TAG.integer, Buffer.from([1])),
-    ED25519,
-    subject,
-    der(TAG.list, derTime(from), derTime(until)),
-    subject,
-    createPublicKey(key).export({ format: "der", type: "spki" }),
-  );
-  const signature = der(TAG.bits, Buffer.from([0]), sign(null, content, key));
-  const text = der(TAG.list, content, ED25519, signature).toString("base64");
-  const lines = text.match(/.{1,64}/g) ?? [];
-  return ["-----BEGIN CERTIFICATE-----", ...lines, "-----END CERTIFICATE-----", ""].join("\n");
-}
-
-function derTime(date: Date): Buffer {
-  const digits = `${date.toISOString().slice(0, 19).replaceAll(/\D/g, "")}Z`;
-  return date.getUTCFullYear() < LONG_YEARS_FROM
-    ? der(TAG.shortTime, Buffer.from(digits.slice(2)))
-    : der(TAG.longTime, Buffer.from(digits));
-}
-
-/** Encodes one DER value (ITU-T X.690, section 8.1) of up to 64 KiB. */
-function der(tag: number, ...parts: readonly Buffer[]): Buffer {
-  const body = Buffer.concat(parts);
-  const { length } = body;
-  const size =
-    length < 0x80 ? [length] : length < 0x100 ? [0x81, length] : [0x82, length >> 8, length & 0xff];
-  return Buffer.concat([Buffer.from([tag, ...size]), body]);
+function derOf(value: object): Buffer {
+  return Buffer.from(AsnConvert.serialize(value));
 }

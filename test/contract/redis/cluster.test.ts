@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
+import { issueTestCertificate } from "#test/support/certificates.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 import { CREATE_REQUEST } from "./bootstrap-examples.ts";
@@ -24,7 +25,7 @@ function put(url: string, payload: object, headers: Record<string, string> = ADM
   return api.app.inject({ method: "PUT", url, payload, headers });
 }
 
-const CA = "-----BEGIN CERTIFICATE-----\nMAMC\nAQE=\n-----END CERTIFICATE-----\n";
+const { certificate: CA } = await issueTestCertificate({ name: "root", ca: true });
 const LICENSE = CREATE_REQUEST.license;
 
 describe("/v1/cluster", () => {

@@ -169,7 +169,7 @@ beforeAll(async () => {
   const secretPath = join(fleet.root, "domain-secret");
   writeFileSync(secretPath, randomUUID(), { mode: 0o600 });
   secret = await DomainSecret.read(secretPath);
-  sourceCluster = secret.identityOf(secret.generateKeyName(Date.now()));
+  sourceCluster = await secret.identityOf(secret.generateKeyName(Date.now()));
   agent = await fleet.add({
     MUSTER_GANETI_DOMAIN_SECRET: secretPath,
     MUSTER_IMAGES: JSON.stringify([{ name: "idle", command: ["/bin/sleep", "1000"] }]),

@@ -349,7 +349,7 @@ test.skipIf(!hasGaneti)(
   "Ganeti verifies the signatures and detects the different transfer protocol (skipped without its modules)",
   async () => {
     const secret = await DomainSecret.read(secretPath);
-    const { cert } = secret.identityOf(secret.generateKeyName(Date.now()));
+    const { cert } = await secret.identityOf(secret.generateKeyName(Date.now()));
     const place = { host: "192.0.2.1", port: 4711, magic: "ab" };
     const offer = {
       handshake: secret.handshake(),

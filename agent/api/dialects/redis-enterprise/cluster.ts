@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
+import { certificatesIn } from "#agent/lib/pem-certificates.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { CERTIFICATE_CHARS_MAX, DNS_SUFFIXES_MAX, PASSWORD_MIN_LENGTH_MAX } from "#shared/registry/limits.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
@@ -111,25 +112,7 @@ const PEM = /^\s*(-----BEGIN CERTIFICATE-----\s+(?:[A-Za-z0-9+/=]+\s+)+-----END 
 
 /** Returns whether the text holds only complete PEM certificates (RFC 7468, section 5). */
 function isCertificates(text: string): boolean {
-  if (!PEM.test(text)) return false;
-  return [...text.matchAll(/-----BEGIN CERTIFICATE-----([^-]+)/g)].every(([, body = ""]) =>
-    isCompleteDer(body),
-  );
-}
-
-/** Detects truncation by comparing a DER value with its length prefix (X.690, section 8.1.3). */
-function isCompleteDer(base64: string): boolean {
-  let der: string;
-  try {
-    der = atob(base64);
-  } catch {
-    return false;
-  }
-  const first = der.charCodeAt(1);
-  const more = first < 0x80 ? 0 : first & 0x7f;
-  let length = more === 0 ? first : 0;
-  for (let i = 0; i < more; i += 1) length = length * 256 + der.charCodeAt(2 + i);
-  return der.length === 2 + more + length;
+  return PEM.test(text) && certificatesIn(text).length > 0;
 }
 
 /** Returns the cluster record that the command would produce, for `?dry_run`. Throws the reducer's error. */
