@@ -1,9 +1,18 @@
-import { compileRegex, type ChargeCost } from "./linear-regex.ts";
+import { RE2JS, RE2JSException } from "re2js";
 
 /** Tests a record against a Ganeti query filter; `valueOf` returns the record's fields. */
 type Matcher = (valueOf: (field: string) => unknown) => boolean;
 
+/** Charges work, in short-string comparisons, against a budget. Throws to abort the work. */
+export type ChargeCost = (comparisons: number) => void;
+
 const NESTING_MAX = 16;
+const PATTERN_CHARS_MAX = 256;
+const INSTRUCTIONS_MAX = 4096;
+/** Cost of compiling one character or instruction of a pattern, in short-string comparisons. */
+const COMPILE_COST = 200;
+/** Cost of running one instruction on one character. */
+const RUN_COST = 2;
 
 export class FilterError extends Error {}
 
@@ -32,12 +41,13 @@ const COMPARATORS: Readonly<Record<string, (value: unknown, operand: unknown) =>
 
 /**
  * Compiles a Ganeti query filter such as `["|", ["=", "name", "node1"], ["?", "offline"]]`. A missing filter matches
- * everything. `fields` lists the valid fields; null allows any. Throws `FilterError`.
+ * everything. `fields` lists the valid fields; null allows any. `spend` is null for a stored filter, to which no
+ * limits apply because it has been accepted. Throws `FilterError`.
  */
 export function matcherOf(
   filter: unknown,
   fields: ReadonlySet<string> | null,
-  spend: ChargeCost = () => undefined,
+  spend: ChargeCost | null,
   depth = 0,
 ): Matcher {
   if (filter === null || filter === undefined) return () => true;
@@ -49,14 +59,14 @@ export function matcherOf(
   if (operator === "|" || operator === "&") {
     const parts = rest.map(inner);
     return (valueOf) => {
-      spend(1);
+      spend?.(1);
       return operator === "|" ? parts.some((part) => part(valueOf)) : parts.every((part) => part(valueOf));
     };
   }
   if (operator === "!" && rest.length === 1) {
     const part = inner(rest[0]);
     return (valueOf) => {
-      spend(1);
+      spend?.(1);
       return !part(valueOf);
     };
   }
@@ -80,7 +90,7 @@ function compileComparison(
   operator: string,
   rest: readonly unknown[],
   fields: ReadonlySet<string> | null,
-  spend: ChargeCost,
+  spend: ChargeCost | null,
 ): Matcher {
   const compare = COMPARATORS[operator];
   const isKnown = compare !== undefined || operator === "?" || operator === "=~";
@@ -91,18 +101,39 @@ function compileComparison(
   if (fields?.has(field) === false) throw new FilterError(`Unknown field '${field}'`);
   const read = (valueOf: (field: string) => unknown): unknown => {
     const value = valueOf(field);
-    spend(Array.isArray(value) ? 1 + value.length : 1);
+    spend?.(Array.isArray(value) ? 1 + value.length : 1);
     return value;
   };
   if (compare !== undefined) return (valueOf) => compare(read(valueOf), operand);
   if (operator === "?") return (valueOf) => isTruthy(read(valueOf));
-  const matches = compileRegex(String(operand), spend);
-  if (matches === null)
-    throw new FilterError(`'${String(operand)}' is not a regular expression that is understood here`);
+  const pattern = compilePattern(String(operand), spend);
   return (valueOf) => {
     const value = read(valueOf);
-    return typeof value === "string" && matches(value);
+    if (typeof value !== "string") return false;
+    // At worst, every instruction runs for every character.
+    spend?.(value.length * pattern.programSize() * RUN_COST);
+    // `test` builds an automaton, whose worst case is several times slower and holds megabytes.
+    return pattern.matcher(value).find();
   };
+}
+
+/** RE2 takes linear time, whereas `RegExp` can backtrack exponentially and block the agent. */
+function compilePattern(source: string, spend: ChargeCost | null): RE2JS {
+  if (spend !== null && source.length > PATTERN_CHARS_MAX)
+    throw new FilterError(`a pattern has at most ${PATTERN_CHARS_MAX} characters`);
+  try {
+    // Classes such as `\p{L}` would take milliseconds to compile.
+    const pattern = RE2JS.compile(source, RE2JS.DISABLE_UNICODE_GROUPS);
+    if (spend !== null && pattern.programSize() > INSTRUCTIONS_MAX)
+      throw new FilterError(`'${source}' is too large; lower its repeat counts`);
+    spend?.((source.length + pattern.programSize()) * COMPILE_COST);
+    return pattern;
+  } catch (error) {
+    if (!(error instanceof RE2JSException)) throw error;
+    throw new FilterError(
+      `'${source}' is not a regular expression in RE2's syntax without backreferences, lookaround and \\p`,
+    );
+  }
 }
 
 /** Equality in a query filter. As throughout Ganeti's API, a dotted name also equals its leading labels. */

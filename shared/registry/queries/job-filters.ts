@@ -1,5 +1,5 @@
 import { byText } from "#shared/lib/canonical-json.ts";
-import { FilterError, matcherOf } from "#shared/lib/ganeti-query-filter.ts";
+import { filterBudget, FilterError, matcherOf, type ChargeCost } from "#shared/lib/ganeti-query-filter.ts";
 import type { JobFilter, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -8,6 +8,8 @@ type State = Pick<RegistryState, "jobFilters" | "jobs">;
 type JobMatcher = (job: Job) => boolean;
 
 const CACHED_MATCHES_MAX = 1024;
+/** Work budget for compiling a new job filter. */
+const COMPARISONS_MAX = 20_000_000;
 
 export function filtersInOrder({ jobFilters }: Pick<State, "jobFilters">): readonly JobFilter[] {
   if (jobFilters.size === 0) return [];
@@ -24,8 +26,9 @@ export function matchingJobFilter(state: State, job: Job): JobFilter | null {
 }
 
 export function validateJobPredicates(predicates: readonly JobPredicate[]): string | null {
+  const spend = filterBudget(COMPARISONS_MAX);
   try {
-    for (const one of predicates) compilePredicate(one, 0);
+    for (const one of predicates) compilePredicate(one, 0, spend);
     return null;
   } catch (error) {
     if (error instanceof FilterError) return error.message;
@@ -43,7 +46,7 @@ function matchesFilter({ jobs }: State, rule: JobFilter, job: Job): boolean {
   let found = MATCH_CACHE.get(rule);
   if (found === undefined) {
     found = {
-      matchers: rule.predicates.map((one) => compilePredicate(one, rule.watermark)),
+      matchers: rule.predicates.map((one) => compilePredicate(one, rule.watermark, null)),
       results: new Map(),
     };
     MATCH_CACHE.set(rule, found);
@@ -59,17 +62,17 @@ function matchesFilter({ jobs }: State, rule: JobFilter, job: Job): boolean {
 }
 
 /** Compiles one predicate of a job filter. Throws `FilterError` if it is invalid. */
-function compilePredicate({ of, is }: JobPredicate, watermark: number): JobMatcher {
+function compilePredicate({ of, is }: JobPredicate, watermark: number, spend: ChargeCost | null): JobMatcher {
   if (of === "jobid") {
-    const matches = matcherOf(withWatermark(is, watermark), new Set(["id"]));
+    const matches = matcherOf(withWatermark(is, watermark), new Set(["id"]), spend);
     return ({ id }) => matches(() => id);
   }
   if (of === "opcode") {
-    const matches = matcherOf(is, null);
+    const matches = matcherOf(is, null, spend);
     return ({ ops }) =>
       ops.some((op) => matches((field) => (field === "OP_ID" ? op.name : op.params[field])));
   }
-  const matches = matcherOf(is, new Set(["source", "reason", "timestamp"]));
+  const matches = matcherOf(is, new Set(["source", "reason", "timestamp"]), spend);
   return ({ reason }) =>
     reason.some(({ source, text, at }) =>
       matches((field) => ({ source, reason: text, timestamp: at * 1_000_000 })[field]),

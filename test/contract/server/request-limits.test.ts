@@ -56,6 +56,6 @@ test("a Ganeti query has a work budget, which a long list of names does not exha
     qfilter: ["|", ...Array.from({ length: 2000 }, () => term)],
   });
   expect((await query(anyOf(["=", "name", "other"]))).statusCode).toBe(200);
-  expect((await query(anyOf(["=~", "name", "(x{64}){60}"]))).body).toContain("simplify its patterns");
+  expect((await query(anyOf(["=~", "name", "(x{30}){30}"]))).body).toContain("simplify its patterns");
   expect((await query({ fields: Array.from({ length: 100 }, () => "tags") })).body).toContain("name it once");
 });
