@@ -10,9 +10,10 @@ import { isIP, isIPv4, isIPv6, type AddressInfo } from "node:net";
 import { Server as TlsServer } from "node:tls";
 
 import { withFairScheduling } from "#agent/lib/fair-scheduling/fair-http-scheduling.ts";
-import { isLoopback, markUnixConnection } from "#agent/api/auth/caller-network-origin.ts";
+import { markUnixConnection } from "#agent/api/auth/caller-network-origin.ts";
 import type { TlsIdentity } from "#agent/api/tls/load-or-create-certificate.ts";
 import { ConnectionTracker } from "#agent/api/http/connection-tracker.ts";
+import { isLoopback } from "#shared/lib/ip-address.ts";
 import type { RestApi } from "./rest-api.ts";
 import { listenOnUnixSocket } from "#agent/api/http/unix-socket.ts";
 import { handleMalformedRequests } from "#agent/api/http/malformed-requests.ts";

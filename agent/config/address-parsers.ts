@@ -1,6 +1,7 @@
 import { isIP, isIPv4, isIPv6 } from "node:net";
 
 import type { ApiListener, SocketAddress } from "#agent/ports/listen-address.ts";
+import { canonicalAddress, isWildcard } from "#shared/lib/ip-address.ts";
 import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 
@@ -64,7 +65,8 @@ export function parseNetwork(text: string): Network | null {
 /** Whether two listeners would bind the same socket. A wildcard covers its whole address family. */
 export function listenersCollide(a: SocketAddress, b: SocketAddress): boolean {
   if (a.port !== b.port || a.port === 0 || isIPv4(a.address) !== isIPv4(b.address)) return false;
-  return canonical(a.address) === canonical(b.address) || isWildcard(a.address) || isWildcard(b.address);
+  const [one, other] = [a, b].map(({ address }) => canonicalAddress(address) ?? address);
+  return one === other || isWildcard(a.address) || isWildcard(b.address);
 }
 
 /**
@@ -80,13 +82,4 @@ export function expandDualStack<T extends ApiListener | SocketAddress>(
       ? [at, { ...at, address: "0.0.0.0" }]
       : [at],
   );
-}
-
-function isWildcard(address: string): boolean {
-  return address === "0.0.0.0" || /^[0:]+$/.test(address);
-}
-
-/** Normalizes an IPv6 address (RFC 5952) so that different spellings compare equal. */
-function canonical(address: string): string {
-  return isIPv6(address) && !address.includes("%") ? new URL(`http://[${address}]`).hostname : address;
 }

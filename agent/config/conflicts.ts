@@ -1,6 +1,7 @@
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
-import { isIP } from "node:net";
+import { isIP, isIPv4 } from "node:net";
 
+import { isLoopback } from "#shared/lib/ip-address.ts";
 import { BALANCERS_OFF } from "#shared/scaling-groups/balancer-hosts.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 
@@ -64,7 +65,7 @@ export function* findConflicts(config: Config): Generator<readonly [SettingKey, 
   const addresses = [...config.api.listen, ...config.mesh.listen].flatMap((one) =>
     "address" in one ? one.address : [],
   );
-  if (config.instances.isTrial && !addresses.every((address) => address.startsWith("127.")))
+  if (config.instances.isTrial && !addresses.every((address) => isIPv4(address) && isLoopback(address)))
     yield ["trial", "a trial agent may listen only on addresses in 127.0.0.0/8"];
   for (const rule of findImageConflicts(config.instances.imageSettings)) yield ["images", rule];
   if (config.balancer !== null && config.balancer !== BALANCERS_OFF && isIP(config.balancer) === 0)

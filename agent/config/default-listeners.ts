@@ -1,6 +1,7 @@
 import { isIPv4 } from "node:net";
 
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
+import { isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
 
 import { listenersCollide, expandDualStack } from "./address-parsers.ts";
 import type { Config, EffectiveSettings } from "./config.ts";
@@ -47,7 +48,7 @@ export function withDefaultListeners(config: Config, given: EffectiveSettings): 
  */
 function defaultProxyAddresses({ listen }: Config["api"]): readonly string[] {
   const addresses = [...new Set(listen.flatMap((at) => (at.type === "tcp" ? [at.address] : [])))];
-  const isOnHost = addresses.some((address) => /^(127\.|::1$|0\.0\.0\.0$|::$)/.test(address));
+  const isOnHost = addresses.some((address) => isLoopback(address) || isWildcard(address));
   return isOnHost ? addresses : [...addresses, "127.0.0.1", "::1"];
 }
 

@@ -1,5 +1,5 @@
 import type { OperationWork } from "#shared/jobs/operation-plan.ts";
-import { offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
+import { offsetInSubnet, subnetOf } from "#shared/lib/ip-address.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { findGroup, groupByUuid } from "#shared/registry/queries/host-groups.ts";
 import { findNetwork } from "#shared/registry/queries/networks.ts";

@@ -69,11 +69,6 @@ export function isLocal(caller: Caller): boolean {
   return caller.kind === "unix" || (caller.kind === "tcp" && caller.address.range() === "loopback");
 }
 
-/** Returns whether `address` is a loopback address. Throws if it is not an IP address. */
-export function isLoopback(address: string): boolean {
-  return ipaddr.process(address).range() === "loopback";
-}
-
 /** Parses a network. Throws if its address is invalid. */
 export function toCidrBlock({ address, prefixLength }: Network): CidrBlock {
   const base = ipaddr.parse(address);

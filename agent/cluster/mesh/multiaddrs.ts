@@ -1,11 +1,8 @@
 import { type Multiaddr, multiaddr } from "@multiformats/multiaddr";
-import { BlockList, isIP } from "node:net";
+import { isIP } from "node:net";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
+import { isLoopback } from "#shared/lib/ip-address.ts";
 import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
-
-const loopback = new BlockList();
-loopback.addSubnet("127.0.0.0", 8, "ipv4");
-loopback.addAddress("::1", "ipv6");
 
 const MESH_ADDRESS = /^\/(ip4|ip6)\/([^/]+)\/tcp\/(\d{1,5})$/;
 
@@ -63,9 +60,4 @@ export function sourceOfConnection(connection: { readonly remoteAddr: Multiaddr 
 
 function hostOf(address: string): string {
   return MESH_ADDRESS.exec(address)?.[2] ?? "";
-}
-
-function isLoopback(host: string): boolean {
-  const family = isIP(host);
-  return family !== 0 && loopback.check(host, family === 4 ? "ipv4" : "ipv6");
 }

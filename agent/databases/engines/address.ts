@@ -1,4 +1,5 @@
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { scopeOf } from "#shared/lib/ip-address.ts";
 
 /** Splits `HOST:PORT`, removing the brackets around an IPv6 address. */
 export function splitAddress(address: string): { readonly host: string; readonly port: string } {
@@ -11,5 +12,5 @@ export function joinAddress(host: string, port: string): string {
 }
 
 export function isLoopback(host: string): boolean {
-  return /^(127\.|::1$|localhost$)/.test(host);
+  return host === "localhost" || scopeOf(host) === "loopback";
 }

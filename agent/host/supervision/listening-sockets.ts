@@ -2,6 +2,8 @@ import { open, readdir, readFile, readlink } from "node:fs/promises";
 import { endianness } from "node:os";
 import { basename } from "node:path";
 
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { addressOfBytes, canonicalAddress } from "#shared/lib/ip-address.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { listPids } from "./process-watch.ts";
 
@@ -113,15 +115,9 @@ function parseHexAddress(hex: string): string {
     Buffer.from(hex.slice(8 * at, 8 * at + 8), "hex"),
   );
   const bytes = Buffer.concat(words.map((word) => (endianness() === "LE" ? word.toReversed() : word)));
-  if (bytes.length === 4) return bytes.join(".");
-  return normalizeAddress(bytes.toString("hex").replaceAll(/(.{4})(?!$)/g, "$1:"));
+  return hostInUrl(addressOfBytes(bytes));
 }
 
 function normalizeAddress(address: string): string {
-  if (!address.includes(":")) return address;
-  const { hostname } = new URL(`http://[${address}]`);
-  const [, high, low] = /^\[::ffff:(\w+):(\w+)\]$/.exec(hostname) ?? [];
-  if (high === undefined || low === undefined) return hostname;
-  const number = Number.parseInt(high, 16) * 65_536 + Number.parseInt(low, 16);
-  return [24, 16, 8, 0].map((shift) => (number >>> shift) & 255).join(".");
+  return hostInUrl(canonicalAddress(address) ?? address);
 }

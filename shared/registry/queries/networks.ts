@@ -1,4 +1,4 @@
-import { parseIpv4, formatIpv4, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
+import { parseIpv4, formatIpv4, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ip-address.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
 import type { Network } from "#shared/registry/records/network.ts";

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { parseIpv4 } from "#shared/lib/ipv4.ts";
+import { parseIpv4 } from "#shared/lib/ip-address.ts";
 import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
 import {
   GROUP_NAME_CHARS_MAX,

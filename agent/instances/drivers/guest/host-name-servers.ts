@@ -1,6 +1,8 @@
 import { readFile } from "node:fs/promises";
 import { isIP } from "node:net";
 
+import { isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
+
 /** systemd-resolved lists its upstream servers in the second file; the first then names only its local stub. */
 const RESOLVER_FILES = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
@@ -10,7 +12,7 @@ export async function hostNameServers(files = RESOLVER_FILES): Promise<readonly 
     const text = await readFile(file, "utf8").catch(() => "");
     const servers = [...text.matchAll(/^\s*nameserver\s+([\da-f.:]+)(?=\s|$)/gim)]
       .map(([, address = ""]) => address)
-      .filter((address) => isIP(address) !== 0 && !/^(?:127\.|::1$|0\.0\.0\.0$)/.test(address));
+      .filter((address) => isIP(address) !== 0 && !isLoopback(address) && !isWildcard(address));
     if (servers.length > 0) return servers;
   }
   return [];
