@@ -2,6 +2,7 @@ import type { EntryContext } from "#shared/registry/reducers/define-command.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { rewriteClusterMarkers } from "./cluster-markers.ts";
+import { rewriteJobFilters } from "./rewrite-job-filters.ts";
 import { rewriteScalingGroups } from "./rewrite-scaling-groups.ts";
 import { rewriteImplicitShards } from "./rewrite-shards.ts";
 
@@ -16,6 +17,7 @@ export function raiseToLevel7(state: RegistryState, entry: EntryContext): Touche
   const touched = [
     ...rewriteScalingGroups(state),
     ...rewriteImplicitShards(state),
+    ...rewriteJobFilters(state),
     ...rewriteClusterMarkers(state, entry),
   ];
   state.level = 7;

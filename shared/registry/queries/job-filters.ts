@@ -1,10 +1,11 @@
 import { byText } from "#shared/lib/canonical-json.ts";
 import { filterBudget, FilterError, matcherOf, type ChargeCost } from "#shared/lib/ganeti-query-filter.ts";
+import { re2PredicatesOf } from "#shared/registry/level-6/rewrite-job-filters.ts";
 import type { JobFilter, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-type State = Pick<RegistryState, "jobFilters" | "jobs">;
+type State = Pick<RegistryState, "level" | "jobFilters" | "jobs">;
 type JobMatcher = (job: Job) => boolean;
 
 const CACHED_MATCHES_MAX = 1024;
@@ -42,11 +43,11 @@ const MATCH_CACHE = new WeakMap<
   { readonly matchers: readonly JobMatcher[]; readonly results: Map<number, boolean> }
 >();
 
-function matchesFilter({ jobs }: State, rule: JobFilter, job: Job): boolean {
+function matchesFilter(state: State, rule: JobFilter, job: Job): boolean {
   let found = MATCH_CACHE.get(rule);
   if (found === undefined) {
     found = {
-      matchers: rule.predicates.map((one) => compilePredicate(one, rule.watermark, null)),
+      matchers: re2PredicatesOf(state, rule).map((one) => compilePredicate(one, rule.watermark, null)),
       results: new Map(),
     };
     MATCH_CACHE.set(rule, found);
@@ -57,7 +58,7 @@ function matchesFilter({ jobs }: State, rule: JobFilter, job: Job): boolean {
   if (results.size >= CACHED_MATCHES_MAX) results.clear();
   const isMatch = matchers.every((one) => one(job));
   // Do not cache the filter match of an unsubmitted job: its ID may go to a different job.
-  if (jobs.has(job.id)) results.set(job.id, isMatch);
+  if (state.jobs.has(job.id)) results.set(job.id, isMatch);
   return isMatch;
 }
 

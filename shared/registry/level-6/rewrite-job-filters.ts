@@ -1,4 +1,7 @@
-import type { JobFilter } from "./records/job-filter.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import type { JobFilter } from "#shared/registry/records/job-filter.ts";
+import { recordSet, type Touched } from "#shared/registry/reducers/result-types.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 
 // Job filters of rules levels up to 6 have patterns in a syntax that differs from RE2's in corner cases: `\s` includes
 // Unicode's spaces, a class has no named parts and its ranges follow UTF-16's order, a count with nothing to repeat is
@@ -26,9 +29,21 @@ interface Part {
   readonly repeats: number;
 }
 
-/** Rewrites the patterns of a job filter from level 6 or below, so that RE2 matches the same texts. */
-export function withRe2Patterns(filter: JobFilter): JobFilter {
-  return { ...filter, predicates: filter.predicates.map(({ of, is }) => ({ of, is: rewriteQuery(is) })) };
+export function rewriteJobFilters(state: RegistryState): Touched[] {
+  return [...state.jobFilters.values()].flatMap((filter) => {
+    const predicates = re2PredicatesOf(state, filter);
+    if (canonicalJson(predicates) === canonicalJson(filter.predicates)) return [];
+    state.jobFilters.set(filter.uuid, { ...filter, predicates });
+    return recordSet("jobFilters", filter.uuid);
+  });
+}
+
+/** Returns a stored filter's predicates, with patterns with which RE2 matches what the filter means. */
+export function re2PredicatesOf(
+  { level }: Pick<RegistryState, "level">,
+  { predicates }: JobFilter,
+): JobFilter["predicates"] {
+  return level < 7 ? predicates.map(({ of, is }) => ({ of, is: rewriteQuery(is) })) : predicates;
 }
 
 function rewriteQuery(query: unknown): unknown {
