@@ -48,6 +48,7 @@ export function findJsonError(text: string): JsonSyntaxError | null {
 
 /** Parses JSON that may have comments and trailing commas, or returns an error to print after the file name. */
 export function parseLenientJson(text: string): { readonly value: unknown } | { readonly fault: string } {
+  if (text.trimStart().startsWith("```")) return { fault: "is not JSON: remove its Markdown code fence" };
   const json = withoutComments(text);
   const fault = findJsonError(json);
   if (fault !== null) {

@@ -96,3 +96,9 @@ test.each([
 ])("locates the error in %s at column %i", (text, column) => {
   expect(findJsonError(text)?.location).toBe(`line 1, column ${column}`);
 });
+
+test("JSON that was pasted with its Markdown code fence is refused with that cause", () => {
+  expect(parseLenientJson("```json\n{}\n```\n")).toEqual({
+    fault: "is not JSON: remove its Markdown code fence",
+  });
+});
