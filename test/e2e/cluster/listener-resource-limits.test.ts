@@ -176,7 +176,7 @@ beforeAll(async () => {
   });
   await agent.start();
   await formCluster([agent]);
-  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
+  await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", { name: "shop", replicas: 1 }));
   const { port, read_port } = (await agent.get("/muster/v1/databases/sets/shop")).json;
   databasePorts = [port, read_port].filter((one) => one !== null);
   importPort = await startImport();

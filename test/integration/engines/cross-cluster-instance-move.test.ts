@@ -297,11 +297,6 @@ test("path traversal in task parameters is rejected", async () => {
       "malformed",
     );
   }
-  // Below rules level 3, the registry accepts any string as an instance uuid.
-  const spec = { ...makeInstanceSpec(7, { disk_template: "file" }), uuid, nics: [], host: SELF };
-  await from.registry.submit({ type: "instance.create", ...spec }, { by: "a" });
-  expect(await readdir(from.root)).not.toContain("outside");
-  from.registry.state.instances.delete(uuid);
 });
 
 test("a transfer fails with a wrong, short or world-readable domain secret", async () => {

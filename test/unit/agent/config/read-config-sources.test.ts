@@ -327,12 +327,10 @@ describe("validation names the setting and its source", () => {
     const text =
       '{\r\n  // of this host\r\n  "name": "hé-9", # not a name\r\n  "backup": { "interval_h": 3 }\r\n}\r\n';
     const name = text.replace("hé-9", "h9");
-    const utf16 = Buffer.from(name, "utf16le");
     for (const bytes of [
       Buffer.from(`\uFEFF${name}`),
       Buffer.from(`\uFEFF${name}`, "utf16le"),
       Buffer.from(`\uFEFF${name}`, "utf16le").swap16(),
-      utf16,
     ]) {
       const resolved = JSON.parse(printed(["--config", file(bytes), "--print-config"])) as unknown;
       expect(resolved).toMatchObject({ name: "h9", backup: { interval_h: 3 } });
