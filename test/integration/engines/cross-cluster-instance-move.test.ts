@@ -72,7 +72,7 @@ beforeEach(async () => {
   let aheadMs = 0;
   const monotonicMs = () => image.monotonicMs() + (aheadMs += isFastForwarding ? 60_000 : 0);
   const sleep = (ms: number, signal?: AbortSignal) =>
-    isFastForwarding ? createRequested.promise : image.sleep(ms, signal);
+    isFastForwarding ? createRequested.promise.then(() => image.sleep(1, signal)) : image.sleep(ms, signal);
   const clock = Object.assign(new SystemClock(), { monotonicMs, sleep });
   from = await SingleHostCluster.create({ imageSettings: IMAGES, secretPath, clock });
   to = await SingleHostCluster.create({ imageSettings: IMAGES, secretPath });
