@@ -5,7 +5,7 @@ import { dirname, join } from "node:path";
 import { brotliDecompressSync } from "node:zlib";
 
 /** Released versions that users upgrade from. */
-export type ReleasedVersion = "0.1.0" | "0.2.0" | "0.3.0" | "0.4.0" | "0.5.0";
+export type ReleasedVersion = "0.1.0" | "0.2.0" | "0.3.0" | "0.4.0" | "0.5.0" | "0.6.0";
 
 /** An earlier release of the agent, unpacked into a temporary directory for rolling upgrade tests. */
 export class ReleasedAgent implements AsyncDisposable {
