@@ -110,6 +110,7 @@ export function openIssues(
     secretExpiry,
     openLogins: logins.open,
     split: () => split.current,
+    tooOld: () => mesh.tooOld(),
     leased: () => leased.current,
     refresh: () => hostIssues.refresh(),
   });

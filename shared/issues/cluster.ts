@@ -1,6 +1,7 @@
 import { architectureOf } from "#shared/instances/image-offers.ts";
 import { isOlder } from "#shared/lib/compare-versions.ts";
 import { shellQuote, formatNameList } from "#shared/lib/human-readable-format.ts";
+import { OLDEST_PEER_VERSION, UPGRADE_STEP } from "#shared/lib/oldest-peer.ts";
 import { massFailureOf, PACE_INTERVAL_MS } from "#shared/registry/queries/mass-failure.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
@@ -21,6 +22,7 @@ export const START_AGENT = "systemctl restart muster";
 export function clusterIssues(context: IssueContext): DetectedIssue[] {
   return [
     ...splitIssues(context),
+    ...tooOldIssues(context),
     ...quorumIssues(context),
     ...massFailureIssues(context),
     ...versionIssues(context),
@@ -41,6 +43,23 @@ function splitIssues({ split, registry }: IssueContext): DetectedIssue[] {
       remedy:
         "Choose the side to keep. Then run this on one host of the OTHER side; that side loses its changes since the split:",
       ...yieldTo(host),
+    },
+  ];
+}
+
+function tooOldIssues({ tooOld, registry }: IssueContext): DetectedIssue[] {
+  const refused = [...(tooOld ?? [])].map(([peer, version]) => ({ name: nameOf(registry, peer), version }));
+  if (refused.length === 0) return [];
+  return [
+    {
+      kind: "agent_too_old",
+      subject: "",
+      hosts: refused.map(({ name }) => name),
+      since: null,
+      summary: `Agents older than ${OLDEST_PEER_VERSION} are refused: ${formatNameList(refused.map(({ name, version }) => `${name} runs ${version}`))}`,
+      meaning: "This agent does not connect to them, so it counts their hosts as down.",
+      remedy: `You must ${UPGRADE_STEP}. To stop muster, run this on each host:`,
+      command: "systemctl stop muster",
     },
   ];
 }
@@ -125,7 +144,7 @@ function heldRaiseIssues({ registry }: IssueContext): DetectedIssue[] {
 
 function versionIssues(context: IssueContext): DetectedIssue[] {
   const { registry, membership } = context;
-  const members = membersByUid(registry);
+  const members = membersByUid(registry).filter(({ peer }) => context.tooOld?.has(peer) !== true);
   const versions = [...new Set(members.map((one) => one.software_version))];
   const newest = versions.reduce((best, one) => (isOlder(best, one) ? one : best), versions[0] ?? "");
   const older = members.filter((one) => isOlder(one.software_version, newest));

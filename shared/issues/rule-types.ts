@@ -16,6 +16,7 @@ import type { DecryptLogins } from "#shared/registry/queries/database-login-encr
 export const ISSUE_KINDS = {
   rehearsal: "warning",
   split: "critical",
+  agent_too_old: "critical",
   majority_lost: "critical",
   halted: "critical",
   disk_full: "critical",
@@ -152,7 +153,7 @@ export interface ObservedHost {
     readonly services?: readonly ServiceReport[];
     readonly instances?: HostInstances;
     readonly closedPorts?: readonly ClosedPort[];
-    /** The issues that the host detected itself. Absent if its agent is too old to report them. */
+    /** The issues that the host detected itself. */
     readonly troubles?: readonly HostIssue[];
     readonly settings?: SettingsReport;
     readonly backupStore?: BackupStoreReport;
@@ -185,6 +186,8 @@ export interface IssueContext {
     readonly missing: readonly MemberId[];
     readonly config: { readonly voters: readonly MemberId[] };
   };
+  /** The members that this agent refuses as too old, with the versions that they run. */
+  readonly tooOld?: ReadonlyMap<MemberId, string> | undefined;
   /** The primaries on silent hosts, by replica set. Known only without a quorum. */
   readonly leased?: ReadonlyMap<string, LeasedPrimary> | undefined;
   readonly secretExpiry?: SecretExpiry | undefined;

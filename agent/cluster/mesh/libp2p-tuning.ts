@@ -85,8 +85,8 @@ export function batchWindowUpdates(stream: Stream, windowBytes = WINDOW_BYTES): 
 }
 
 /**
- * Enlarges the receive window with a standard window update, which every agent version supports.
- * `initialStreamWindowSize` would assume the size for both sides, and an older agent would disconnect when its own
+ * Enlarges the receive window with a standard window update.
+ * `initialStreamWindowSize` would assume the size for both sides, and a peer that does not set it would disconnect when its own
  * window is exceeded.
  */
 function enlargeWindow(stream: YamuxStream, windowBytes: number): void {

@@ -3,6 +3,7 @@ import type { ByeReason, WireHello } from "./wire-protocol.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { PeerEvent } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { UPGRADE_STEP } from "#shared/lib/oldest-peer.ts";
 
 /** Reasons for refusing a peer link that rarely resolve themselves, so a quick redial is pointless. */
 const PERSISTENT_REASONS: readonly string[] = [
@@ -10,6 +11,7 @@ const PERSISTENT_REASONS: readonly string[] = [
   "other_incarnation",
   "other_lineage",
   "other_protocol",
+  "too_old",
   "identity_in_use",
   "violation",
 ];
@@ -32,6 +34,8 @@ export class LinkRefusals {
   readonly #deps: Deps;
   readonly #peer: MemberId;
   readonly #logged = new Set<string>();
+  /** The version of the peer's agent, if that was refused as too old. */
+  tooOldVersion: string | null = null;
 
   constructor(deps: Deps, options: { readonly peer: MemberId }) {
     this.#deps = deps;
@@ -40,10 +44,11 @@ export class LinkRefusals {
 
   clear(): void {
     this.#logged.clear();
+    this.tooOldVersion = null;
   }
 
   /**
-   * Ends a link to a peer of a different cluster. If only the incarnation or lineage differs, sends the hello first so
+   * Ends a link to a peer whose hello does not match. If only the incarnation or lineage differs, sends the hello first so
    * that both sides can determine which is outdated.
    */
   refuse(link: Link, reason: ByeReason, ours: WireHello, theirs: WireHello): void {
@@ -54,6 +59,12 @@ export class LinkRefusals {
     link.end(reason);
     const { incarnation } = theirs;
     const fields = { peer, remote: link.remoteAddr, reason, incarnation };
+    if (reason === "too_old") {
+      this.tooOldVersion = theirs.software;
+      const text = `refused a member whose agent is too old; ${UPGRADE_STEP}`;
+      this.#logOnce(reason, () => log.error({ ...fields, software: theirs.software }, text));
+      return;
+    }
     if (reason === "other_incarnation" && incarnation < ours.incarnation) {
       this.#logOnce(reason, () => log.info(fields, "a member is still in an earlier incarnation"));
       return;

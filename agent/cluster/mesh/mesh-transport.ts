@@ -196,6 +196,14 @@ export class Mesh implements Transport, JoinTransport {
     return [...this.#peers.values()].filter(({ isRefusing }) => isRefusing).map(({ id }) => id);
   }
 
+  /** Returns the members that were refused as too old and have not connected since, with their agents' versions. */
+  tooOld(): ReadonlyMap<MemberId, string> {
+    const peers = this.#peers.values();
+    return new Map(
+      peers.flatMap(({ id, tooOldVersion }) => (tooOldVersion === null ? [] : [[id, tooOldVersion]])),
+    );
+  }
+
   lastReceivedMsAgo(peer: MemberId): number {
     return this.#peers.get(peer)?.link?.lastReceivedMsAgo ?? Infinity;
   }

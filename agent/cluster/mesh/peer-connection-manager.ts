@@ -110,6 +110,10 @@ export class Peer implements LinkOwner {
     return this.#isRefusing && this.#link === null;
   }
 
+  get tooOldVersion(): string | null {
+    return this.#refusals.tooOldVersion;
+  }
+
   setPersistent(isPersistent: boolean): void {
     if (isPersistent === this.#isPersistent) return;
     this.#isPersistent = isPersistent;

@@ -42,6 +42,7 @@ export type ByeReason =
   | "other_incarnation"
   | "other_lineage"
   | "other_protocol"
+  | "too_old"
   | "not_a_member"
   | "stopping"
   | "violation"

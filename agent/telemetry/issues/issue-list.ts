@@ -17,6 +17,7 @@ interface Deps {
   readonly membership: Pick<Membership, "view">;
   readonly clock: Pick<Clock, "now" | "monotonicMs">;
   readonly split: () => IssueContext["split"];
+  readonly tooOld?: () => IssueContext["tooOld"];
   readonly leased?: () => IssueContext["leased"];
   readonly secretExpiry?: IssueContext["secretExpiry"];
   readonly openLogins?: IssueContext["openLogins"];
@@ -39,7 +40,7 @@ export class IssueList implements Issues {
   }
 
   list(): readonly Issue[] {
-    const { self, registry, membership, clock, split, leased, refresh, secretExpiry, openLogins } =
+    const { self, registry, membership, clock, split, tooOld, leased, refresh, secretExpiry, openLogins } =
       this.#deps;
     refresh?.();
     if (clock.monotonicMs() - this.#lastMs > PREVIOUS_LIST_TTL_MS) this.#last = [];
@@ -52,6 +53,7 @@ export class IssueList implements Issues {
         uptimeMs,
         now: clock.now(),
         split: split(),
+        tooOld: tooOld?.(),
         leased: leased?.(),
         secretExpiry,
         openLogins,

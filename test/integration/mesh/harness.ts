@@ -9,6 +9,7 @@ import type { MeshIdentity } from "#agent/cluster/mesh/peer-key.ts";
 import { Mesh } from "#agent/cluster/mesh/mesh-transport.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { PeerAddresses, PeerEvent } from "#agent/ports/mesh-transport.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 export const CLUSTER = { clusterId: "test-cluster", incarnation: 1 } as const;
@@ -49,6 +50,7 @@ export class MeshHarness implements AsyncDisposable {
       readonly clock?: Clock;
       readonly seeds?: readonly { readonly host: string; readonly port: number }[];
       readonly handshakesMax?: number;
+      readonly software?: string;
     } = {},
   ): Promise<Node> {
     const log = new RecordingLog();
@@ -58,7 +60,7 @@ export class MeshHarness implements AsyncDisposable {
         listen: [options.listen ?? { address: `127.0.0.${this.nodes.length + 1}`, port: 0 }].flat(),
         seeds: options.seeds ?? [],
         ...(options.handshakesMax !== undefined && { handshakesMax: options.handshakesMax }),
-        software: "test",
+        software: options.software ?? SOFTWARE_VERSION,
       },
     );
     const node: Node = { mesh, log, events: [] };

@@ -2,6 +2,8 @@ import { expect, test, vi } from "vitest";
 
 import type { MeshIdentity } from "#agent/cluster/mesh/peer-key.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { OLDEST_PEER_VERSION, UPGRADE_STEP } from "#shared/lib/oldest-peer.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import {
   acceptedConnections,
@@ -15,7 +17,6 @@ import {
   until,
   untilMeshed,
 } from "./harness.ts";
-import { RawPeer, RawStream } from "./raw-peer.ts";
 
 const swapped = async (): Promise<readonly [MeshIdentity, MeshIdentity]> => {
   const [small, large] = await orderedIdentities();
@@ -65,7 +66,7 @@ test("the hello carries cluster, software, clock and addresses", async () => {
   expect(a.events[0]).toMatchObject({
     type: "up",
     peer: b.mesh.self,
-    hello: { ...CLUSTER, protocol: 1, software: "test", meshAddrs: b.mesh.listenAddrs() },
+    hello: { ...CLUSTER, protocol: 1, software: SOFTWARE_VERSION, meshAddrs: b.mesh.listenAddrs() },
   });
   const [event] = a.events;
   if (event?.type !== "up") throw new Error("no hello");
@@ -157,22 +158,29 @@ test.each([
   },
 );
 
-test("an older agent without lineage support also receives the later incarnation", async () => {
-  await using harness = new MeshHarness();
-  const { mesh } = await harness.add();
-  const identity = await newIdentity();
-  await using raw = await RawPeer.start(identity);
-  mesh.setCluster({ ...CLUSTER, incarnation: 2, lineage: "x" });
-  mesh.replicas([{ peer: identity.peerId, meshAddrs: [] }]);
-  const connection = await raw.dial(mesh);
-  const control = new RawStream(await connection.newStream("/muster/control/1"));
-  control.sendJson({ hello: raw.hello() });
-  await until(() => control.ended);
-  expect(control.received).toEqual([
-    { hello: expect.objectContaining({ cluster_id: CLUSTER.clusterId, incarnation: 2, lineage: "x" }) },
-    { bye: "other_incarnation" },
-  ]);
-});
+test.each(["dials", "is dialed"])(
+  "an agent that is too old and %s is refused until it has been upgraded",
+  async (direction) => {
+    await using harness = new MeshHarness();
+    const identity = await newIdentity();
+    const [own, old] = [await harness.add(), await harness.add({ identity, software: "0.5.0" })];
+    const [from, to] = direction === "dials" ? [old, own] : [own, old];
+    for (const { mesh } of [from, to]) mesh.setCluster(CLUSTER);
+    to.mesh.replicas([{ peer: from.mesh.self, meshAddrs: [] }]);
+    from.mesh.replicas([addressOf(to.mesh)]);
+    await until(() => own.mesh.tooOld().size > 0);
+    expect(own.mesh.tooOld()).toEqual(new Map([[identity.peerId, "0.5.0"]]));
+    expect(own.log.matching(UPGRADE_STEP)).toMatchObject([{ level: "error", fields: { software: "0.5.0" } }]);
+    expect([own.events, old.events]).toEqual([[], []]);
+
+    await old.mesh.close();
+    const upgraded = await harness.add({ identity, software: OLDEST_PEER_VERSION });
+    upgraded.mesh.setCluster(CLUSTER);
+    upgraded.mesh.replicas([addressOf(own.mesh)]);
+    await untilMeshed([own, upgraded]);
+    expect(own.mesh.tooOld().size).toBe(0);
+  },
+);
 
 test("two live hosts with the same key are both rejected and notified", async () => {
   await using harness = new MeshHarness();

@@ -8,6 +8,7 @@ import { createLibp2p, type Libp2p } from "libp2p";
 import { FrameDecoder } from "#agent/cluster/mesh/frame-codec.ts";
 import type { MeshIdentity } from "#agent/cluster/mesh/peer-key.ts";
 import type { Mesh } from "#agent/cluster/mesh/mesh-transport.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { CLUSTER, newIdentity, until } from "./harness.ts";
 
 /** A libp2p peer that ignores the mesh protocol, for sending bytes that a `Mesh` never would. */
@@ -54,7 +55,7 @@ export class RawPeer implements AsyncDisposable {
       cluster_id: CLUSTER.clusterId,
       incarnation: CLUSTER.incarnation,
       protocol: 1,
-      software: "raw",
+      software: SOFTWARE_VERSION,
       clock_ms: 0,
       mesh_addrs: [],
       boot: "raw-1",

@@ -9,6 +9,7 @@ import {
   type AuthenticatedCluster,
 } from "#agent/cluster/bootstrap/joining/join-client.ts";
 import { createJoinProver } from "#agent/cluster/bootstrap/joining/client-auth.ts";
+import { requiredVersionOf } from "#agent/cluster/bootstrap/joining/required-version.ts";
 import { tryMembers } from "#agent/cluster/bootstrap/joining/try-each-member.ts";
 import { addressesOf } from "#agent/cluster/bootstrap/preflight/build-member-record.ts";
 import { preflight, type Preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
@@ -101,7 +102,7 @@ async function applicationOf(
     ...(uid === undefined ? {} : { want_uid: uid }),
     ...(overrideRackId === undefined ? {} : { override_rack_id: overrideRackId }),
     ...(clusterName === undefined ? {} : { cluster_name: clusterName }),
-    ...(requiredVersion === undefined ? {} : { required_version: requiredVersion }),
+    required_version: requiredVersionOf(requiredVersion),
   };
 }
 

@@ -4,6 +4,7 @@ import { isOlder, isRedisEnterpriseVersion } from "#shared/lib/compare-versions.
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { parseMeshAddress } from "#shared/lib/mesh-address.ts";
+import { OLDEST_PEER_VERSION } from "#shared/lib/oldest-peer.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { findAddressConflict } from "#shared/registry/queries/host-addresses.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
@@ -90,6 +91,8 @@ export function logTime(state: Readonly<RegistryState>, now: EpochMs): EpochMs {
 }
 
 function refuseOldMembers(state: Readonly<RegistryState>, required: string): void {
+  // The mesh refuses older agents, whatever their records say.
+  if (!isOlder(OLDEST_PEER_VERSION, required)) return;
   const old = membersByUid(state).find(({ software_version }) => isOlder(software_version, required));
   if (old === undefined) return;
   const { name, software_version: actual } = old;

@@ -1,4 +1,5 @@
 import { mayContact, type JoinProver } from "./client-auth.ts";
+import { withUpgradeStep } from "./required-version.ts";
 import { timeLimit } from "#agent/cluster/bootstrap/attempt/timeouts.ts";
 import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { failureOf } from "#agent/cluster/bootstrap/attempt/failure.ts";
@@ -47,7 +48,7 @@ export async function tryMembers<T>(
       } catch (error) {
         signal.throwIfAborted();
         const failure = failureOf(error, deps.log);
-        if (!isTransientFailure(failure)) throw error;
+        if (!isTransientFailure(failure)) throw withUpgradeStep(error);
         tried.push({ address, cause: failure.details.message });
       }
     }

@@ -125,6 +125,20 @@ describe("the issue list", () => {
     ]);
   });
 
+  test("lists a refused agent first, by the version that it runs, and advises no rolling upgrade", () => {
+    for (const peer of [A, C]) change(peer, { software_version: "0.7.0" });
+    change(B, { software_version: "0.4.0" });
+    api.membership.setLiveness(B, "dead");
+    expect(issuesOf({ ...known(), tooOld: new Map([[B, "0.5.0"]]) })).toMatchObject([
+      {
+        kind: "agent_too_old",
+        summary: "Agents older than 0.6.0 are refused: b runs 0.5.0",
+        remedy: expect.stringContaining("upgrade every host to 0.6.0 first, or stop muster on all hosts"),
+      },
+      { kind: "host_down" },
+    ]);
+  });
+
   test("converts times to the local clock and keeps the first-seen time of undated issues", () => {
     reportFrom(B, { troubles: [hostIssue("database_adrift", "on-b", "no link")] });
     api.membership.views.set(B, { ...api.membership.view(B), clockOffsetMs: 2000, clockAlarm: true });

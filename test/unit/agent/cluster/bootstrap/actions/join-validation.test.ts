@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
+import { UPGRADE_STEP } from "#shared/lib/oldest-peer.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { Validation } from "#agent/ports/bootstrap.ts";
 import type { Wire } from "#agent/ports/mesh-transport.ts";
@@ -130,6 +131,33 @@ describe("join preconditions", () => {
       expect(await join({ clusterName })).toMatchObject({ name: "completed" });
     },
   );
+
+  test.each([undefined, "0.1.0", "7.4.2-54"])(
+    "names the upgrade step if a sponsor is older than 0.6.0, with required_version %s",
+    async (requiredVersion) => {
+      // Such a sponsor refuses a joiner that requires a later version than its own.
+      let required: Wire | undefined;
+      const details = { setting: "required_version", expected: "0.6.0", actual: "0.5.0", message: "no" };
+      fixture.joinNetwork.intercept = ({ body }) => {
+        const { required_version: version, accepted } = body as Record<string, Wire>;
+        required ??= version;
+        const refuses = accepted === true && required === "0.6.0";
+        return refuses ? { refused: { code: "node_config_mismatch", details } } : body;
+      };
+      expect(await join(requiredVersion === undefined ? {} : { requiredVersion })).toMatchObject({
+        failure: {
+          code: "node_config_mismatch",
+          details: { message: expect.stringContaining(UPGRADE_STEP) },
+        },
+      });
+    },
+  );
+
+  test("ignores a member's record from before 0.6.0, since the mesh judges its agent", async () => {
+    const { members } = fixture.registry.state;
+    for (const [peer, member] of members) members.set(peer, { ...member, software_version: "0.5.0" });
+    expect(await join({})).toMatchObject({ name: "completed" });
+  });
 
   test("accepts a required version that all members run", async () => {
     expect(await join({ requiredVersion: SOFTWARE_VERSION })).toMatchObject({ name: "completed" });
