@@ -37,7 +37,7 @@ export async function reviewShutdown(hosts: SystemdHosts, host: string): Promise
 export async function rebootUnderLoad(
   cluster: MaintenanceCluster,
   host: string,
-  options: { readonly isSlow?: boolean; readonly mayReplace?: boolean } = {},
+  options: { readonly isSlow?: boolean } = {},
 ): Promise<void> {
   const { hosts, databases } = cluster;
   const [before, primaries] = [await cluster.placement(), await cluster.primaries()];
@@ -67,7 +67,6 @@ export async function rebootUnderLoad(
       .map((one) => ({ client, name, ...one })),
   );
   expect.soft(unexplained).toEqual([]);
-  if (options.mayReplace !== true)
-    expect.soft(await cluster.placement(), "no instance is replaced").toEqual(before);
+  expect.soft(await cluster.placement(), "no instance is replaced").toEqual(before);
   expect(await reviewShutdown(hosts, host)).toEqual([]);
 }

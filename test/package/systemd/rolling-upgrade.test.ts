@@ -12,7 +12,7 @@ import { NAMES } from "./wait-for-members.ts";
 import { packReleased } from "./old-package.ts";
 import { builtPackage } from "./package-setup.ts";
 
-// Upgrades hosts from 0.1.0 to the current package one at a time while clients write.
+// Upgrades hosts from 0.6.0 to the current package one at a time while clients write.
 
 const deb = builtPackage();
 const CURL = "curl -sk -m 10 -u 'me@example.com:choose a long one'";
@@ -34,7 +34,7 @@ const WAIT_FOR_WRITES = `
   muster status
   before=$(wc -l </srv/written); while [ "$(wc -l </srv/written)" -le "$before" ]; do sleep 0.1; done`;
 
-describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
+describe.skipIf(deb === "")("rolling upgrade from 0.6.0", () => {
   const install = `${mentioned("apt-get install")} -y /srv/${basename(deb)}`;
   let hosts: SystemdHosts;
   beforeAll(async () => {
@@ -83,7 +83,7 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
        until [ -e /usr/lib/muster/node.dpkg-new ]; do sleep 0.01; done
        kill -KILL $dpkg
        systemctl restart muster
-       /usr/lib/muster/node /usr/lib/muster/main.js --version | grep -x 0.1.0
+       muster --version | grep -x 0.6.0
        ${CURL} --fail ${ZONES} >/dev/null
        dpkg --configure -a || true
        ${install}; ${WAIT_FOR_WRITES}`,

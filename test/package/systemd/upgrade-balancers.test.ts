@@ -12,8 +12,6 @@ import { uncompressedPackage } from "./package-setup.ts";
 import { SITE_APP, SITE_IMAGE, SiteClients } from "./site-clients.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
-// 0.5.0 runs an HAProxy with its own user for each port, each address and `https`. One takes over from all of them.
-
 const deb = uncompressedPackage();
 const SHOP = "shop.example.com";
 const manifestOf = (release: string) => `images: { app: ${SITE_IMAGE} }
@@ -28,12 +26,11 @@ scaling_groups:
     update: { min_healthy_s: 1 }
     env: { RELEASE: ${release}, BACK: { address: back } }
     https: { host: ${SHOP}, certificate: { secret: cert } }`;
-const UNITS = "systemctl list-units --plain --no-legend 'muster-balancer-*' | cut -d ' ' -f 1";
-const PUBLIC_PORTS = "ss -Hltnp | awk '/haproxy/ && $4 !~ /^10[.]/ { print $4 }' | sort";
+const BALANCER_PID = "systemctl show --value --property=MainPID muster-balancer-host";
 
-test.skipIf(deb === "")("the load balancers of 0.5.0 hand over without a failed request", async () => {
+test.skipIf(deb === "")("the load balancers of 0.6.0 keep their sites and WebSockets", async () => {
   await using directory = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
-  const old = await packReleased(directory.path, "0.5.0");
+  const old = await packReleased(directory.path);
   await using hosts = await SystemdHosts.boot(NAMES.length);
   const run = (script: string) => hosts.run("h1", `cd /srv; ${script}`);
   const apply = (release: string) =>
@@ -63,25 +60,18 @@ test.skipIf(deb === "")("the load balancers of 0.5.0 hand over without a failed 
   const clients = new SiteClients(hosts);
   await clients.sendRequests("POST", `${SHOP}/back`, "8080/");
   await clients.openWebSockets(`${SHOP}/`);
-  expect((await run(UNITS)).trim().split("\n")).toHaveLength(4);
 
   for (const host of NAMES) {
+    const before = await hosts.run(host, BALANCER_PID);
     await hosts.run(host, install(deb));
-    const journal = () => hosts.run(host, "journalctl -u muster --no-pager");
-    await expect.poll(journal, { timeout: 60_000, interval: 500 }).toContain("replaced the load balancers");
     await untilAlive(hosts, NAMES.length);
     await clients.expectNoFailure();
+    expect(await hosts.run(host, BALANCER_PID)).toBe(before);
   }
   await clients.expectOpenWebSockets();
   await clients.closeWebSockets();
 
   expect(await apply("one")).toContain("nothing to change");
   await apply("two");
-  for (const host of NAMES) {
-    await expect
-      .poll(() => hosts.run(host, UNITS), { timeout: 90_000, interval: 1000 })
-      .toBe("muster-balancer-host.service\n");
-    expect(await hosts.run(host, `${PUBLIC_PORTS}; nft list tables`)).toBe("0.0.0.0:443\n0.0.0.0:8080\n");
-  }
   await clients.expectNoFailure();
 });

@@ -5,6 +5,7 @@ import { basename } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { parse } from "yaml";
 
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
 import { OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
@@ -17,12 +18,11 @@ import { uncompressedPackage } from "./package-setup.ts";
 import { curlShop, saveShopFiles, serveShopImages, statusesDuring } from "./shop-stack.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
-// Runs the Compose stack that the manual of 0.5.0 printed, upgrades its hosts, and moves its PostgreSQL out of the container.
+// Runs a Compose stack on 0.6.0, upgrades its hosts, and moves its PostgreSQL out of the container.
 
 const deb = uncompressedPackage();
-const MANIFEST = readFileSync(new URL("../released/compose-stack-0.5.0.yaml", import.meta.url), "utf8");
+const MANIFEST = readFileSync(new URL("postgres-in-container.yaml", import.meta.url), "utf8");
 const NGINX = "server { listen 80; location / { proxy_pass http://${API}; } }";
-/** The worker is not among them, because it exits when its connection to Redis closes. */
 const SERVERS = ["postgres", "api-1", "api-2", "nginx-1", "nginx-2"];
 /** Prints when each server's first process started. */
 const STARTS = `for name in ${SERVERS.join(" ")}; do
@@ -43,7 +43,7 @@ function withManagedDatabase(): string {
 }
 
 describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== null)(
-  "the Compose stack of 0.5.0",
+  "a Compose stack on 0.6.0",
   { timeout: 1_800_000 },
   () => {
     let hosts: SystemdHosts;
@@ -56,7 +56,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
 
     beforeAll(async () => {
       await using directory = await mkdtempDisposable("/var/tmp/muster-old-");
-      const old = await packReleased(directory.path, "0.5.0");
+      const old = await packReleased(directory.path);
       hosts = await SystemdHosts.boot(NAMES.length + 1, undefined, { hasPublicNetwork: true });
       const install = async (host: string): Promise<void> => {
         for (const file of [old, deb]) await hosts.put(host, file, "/srv");
@@ -83,10 +83,11 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
           await run(`apt-get install -y -o Dpkg::Options::=--force-confold ./${basename(deb)}`, host);
           await untilAlive(hosts, NAMES.length);
         }
-        await expect.poll(() => run("muster status")).toMatch(/^rules level +6$/m);
+        await expect
+          .poll(() => run("muster status"))
+          .toMatch(new RegExp(`^rules level +${SUPPORTED_LEVEL}$`, "m"));
       });
-      // The proxy of 0.5.0 cannot hand over, so an order that uses Redis at that moment fails.
-      expect(statuses).toMatch(new RegExp(`^\\d+ 200(\\s+[1-${NAMES.length}] 502)?$`));
+      expect(statuses).toMatch(/^\d+ 200$/);
       orders = await countAt("h2", "orders");
       expect(orders).toBeGreaterThanOrEqual(Number.parseInt(statuses, 10));
       expect(await run(STARTS)).toBe(before);

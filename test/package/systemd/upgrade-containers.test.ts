@@ -12,8 +12,6 @@ import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { packReleased } from "./old-package.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 
-// Upgrades a 0.4.0 host that has only the packages which that release asked for, so not umoci.
-
 const deb = uncompressedPackage();
 const MANIFEST = `images: { shop: { file: "oci:layout:1" } }
 instances: { diskless: { image: shop }, rooted: { image: shop, disks: [1G] } }`;
@@ -22,7 +20,7 @@ const inBoth = (script: string): string =>
   `for name in diskless rooted; do muster instances exec $name -- sh -c '${script}' </dev/null; done`;
 
 describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== null)(
-  "containers after an upgrade from 0.4.0",
+  "containers after an upgrade from 0.6.0",
   () => {
     let hosts: SystemdHosts;
     let directory: string;
@@ -31,7 +29,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
 
     beforeAll(async () => {
       directory = await mkdtemp("/var/tmp/muster-old-");
-      const old = await packReleased(directory, "0.4.0");
+      const old = await packReleased(directory);
       makeOciLayout(directory);
       const script = `umoci config --image layout:1 --config.user 0 --tag 1
         umoci config --image layout:1 --config.env MODE=next --tag 2; tar -cf layout.tar layout`;
@@ -39,7 +37,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       hosts = await SystemdHosts.boot(1);
       for (const file of [old, deb, join(directory, "layout.tar")]) await hosts.put("h1", file, "/srv");
       await run(`${ADD_LOOP_DEVICES}
-        dpkg --remove umoci; mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
+        mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
         tar -xf layout.tar; echo '${MANIFEST}' >shop.yaml; dpkg -i ${basename(old)}; muster up`);
     });
     afterAll(async () => {
@@ -67,7 +65,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       await eventually("muster instances exec new -- ls /old </dev/null").toBe("new\n");
     });
 
-    test("take a new image that is stored as layers", async () => {
+    test("take a new image", async () => {
       await eventually("muster images add probe --file oci:layout:2 --json").toContain("blobs");
       await run("sed -i s/layout:1/layout:2/ shop.yaml; muster apply -f shop.yaml --force");
       await eventually(inBoth("echo $MODE")).toBe("next\nnext\n");

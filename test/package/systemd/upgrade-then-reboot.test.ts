@@ -2,7 +2,7 @@ import { mkdtempDisposable } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 
-import { expect, onTestFinished, test } from "vitest";
+import { onTestFinished, test } from "vitest";
 
 import { SystemdHosts } from "./hosts.ts";
 import { rebootUnderLoad } from "./maintenance-checks.ts";
@@ -14,7 +14,7 @@ import { NAMES } from "./wait-for-members.ts";
 const deb = uncompressedPackage();
 
 test.skipIf(deb === "")(
-  "a host with workloads and peers from 0.5.0 reboots without failing a request, and can be downgraded",
+  "a host with workloads and peers from 0.6.0 reboots without failing a request, and can be downgraded",
   async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
     const hosts = await SystemdHosts.boot(NAMES.length);
@@ -23,22 +23,19 @@ test.skipIf(deb === "")(
       if (task.result?.state === "fail") await cluster.printJournals();
       await hosts[Symbol.asyncDispose]();
     });
-    const old = await packReleased(directory.path, "0.5.0");
+    const old = await packReleased(directory.path);
     await cluster.install(old);
     await hosts.put("h2", deb, "/srv");
     await hosts.run("h2", `apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`);
     await cluster.untilRecovered();
     await cluster.moveRoles("h2", { shop: "h2", ledger: "h2" });
-    // A leader with 0.5.0 does not wait for a reboot.
-    await rebootUnderLoad(cluster, "h2", { mayReplace: true });
+    await rebootUnderLoad(cluster, "h2");
 
-    const left = await hosts.run(
+    await hosts.run(
       "h2",
-      `apt-get install -y --allow-downgrades -o Dpkg::Options::=--force-confold /srv/${basename(old)} >&2
-       systemctl is-active muster muster-proxy muster-watchdog || true
-       find /var/lib/muster/forwarder -name routes.json`,
+      `apt-get install -y --allow-downgrades -o Dpkg::Options::=--force-confold /srv/${basename(old)}
+       muster --version | grep -x 0.6.0`,
     );
-    expect(left).toBe("active\ninactive\ninactive\n");
     await cluster.untilRecovered();
   },
 );

@@ -13,7 +13,7 @@ import { NAMES, untilAlive } from "./wait-for-members.ts";
 
 const deb = uncompressedPackage();
 const SETTINGS = {
-  systems: [
+  images: [
     {
       name: "web",
       command: ["sh", "-c", "exec python3 -m http.server --directory /srv/www $PORT 2>/dev/null"],
@@ -34,13 +34,11 @@ const UNTIL_SERVED = `for host in ${NAMES.join(" ")}; do curl -sf --retry 60 --r
 const UNTIL_MORE_REQUESTS =
   "n=$(wc -l </srv/statuses); while [ $(wc -l </srv/statuses) -lt $((n + 100)) ]; do sleep 0.1; done";
 
-const VERSIONS = ["0.5.0", "0.4.0", "0.3.0"] as const;
-
-test.skipIf(deb === "").each(VERSIONS)(
-  "an upgrade from %s, and then of the current package, drops no request, and its units survive a restart",
-  async (version) => {
+test.skipIf(deb === "")(
+  "an upgrade from 0.6.0, and then of the current package, drops no request, and its units survive a restart",
+  async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
-    const old = await packReleased(directory.path, version);
+    const old = await packReleased(directory.path);
     await using hosts = await SystemdHosts.boot(NAMES.length);
     const install = (file: string): string =>
       `apt-get install -y --reinstall -o Dpkg::Options::=--force-confold /srv/${basename(file)}`;
@@ -61,7 +59,7 @@ test.skipIf(deb === "").each(VERSIONS)(
     await untilAlive(hosts, NAMES.length);
     await hosts.run(
       "h1",
-      `muster elastic create farm --system web --size 2 --memory 128M
+      `muster scaling-groups create farm --image web --size 2 --memory 128M
      ${senlin("policies", { policy: POLICY })}
      ${senlin("clusters/farm/actions", { policy_attach: { policy_id: POLICY.name } })}
      ${UNTIL_SERVED}

@@ -12,7 +12,7 @@ import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { packReleased } from "./old-package.ts";
 import { restartUnitsScript, uncompressedPackage } from "./package-setup.ts";
 
-// Upgrades a 0.3.0 host with every kind of workload by only installing the current package.
+// Upgrades a 0.3.0 host with every kind of workload by stopping its agent and installing the current package.
 
 const deb = uncompressedPackage();
 const DATA = "/var/lib/muster";
@@ -35,7 +35,9 @@ const ARGUMENTS = [
 const DIRECTORIES = ENGINES.map(({ work_dir }) => `'${work_dir}'`).join(" ");
 const DATABASE_PIDS = `for directory in ${DIRECTORIES}; do grep -oP '^{"pid":\\K\\d+' "$directory/muster.pid"; done`;
 const DATABASE_USERS = `for pid in $(${DATABASE_PIDS}); do ps -o user:12= $pid; done | xargs`;
-const PIDS = `${DATABASE_PIDS}; systemctl show --value --property=MainPID 'muster-instance-*' | grep . | sort`;
+/** The workloads that have units of their own. The others are in the agent's cgroup, and restart. */
+const PIDS =
+  "systemctl show --value --property=MainPID 'muster-instance-*' 'muster-database-plain*' | grep . | sort";
 const CURL =
   "curl -sf --unix-socket /run/muster/muster.sock -H Content-Type:application/json http://muster/2";
 const redis = (command: string): string =>
@@ -111,9 +113,13 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
     async function upgradeWithoutRestartingWorkloads(): Promise<void> {
       await eventually(redis("set kept 1")).toBe("OK\nOK\nOK\n");
       const before = await run(PIDS);
-      await run(`apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`);
+      await run(
+        `systemctl stop muster; sed -i 's/"systems":/"images":/' /etc/muster/muster.json
+         apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
+      );
       await eventually("muster instances | grep -c ' running '").toBe("3\n");
-      await eventually(`${NOT_ISOLATED} | wc -l`).toBe("4\n");
+      await eventually(`${NOT_ISOLATED} | wc -l`).toBe("3\n");
+      await eventually(redis("get kept")).toBe("1\n1\n1\n");
       expect(await run("curl -sf 192.0.2.2/starts")).toBe("33\n");
       await run("muster databases backup plain; muster databases backup custom");
       expect(await run(PIDS)).toBe(before);

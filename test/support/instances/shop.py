@@ -11,7 +11,7 @@ import psycopg2
 import redis
 
 RELEASE = open("/release").read().strip()
-# The stack of 0.5.0 has PostgreSQL in a container, and passes its address and PGPASSWORD.
+# One of the stacks has PostgreSQL in a container, and passes its address and PGPASSWORD.
 DATABASE_URL = os.environ.get("DATABASE_URL") or f"postgresql://postgres@{os.environ['POSTGRES']}"
 queue = redis.from_url(os.environ["REDIS_URL"])
 
