@@ -5,7 +5,7 @@ import { assert } from "#shared/lib/assert.ts";
  * by zero-padded decimals, so that byte order matches numeric order.
  */
 export const KEYS = {
-  /** Storage format version; see agent/cluster/store/format-migrations.ts. */
+  /** Storage format version; see agent/cluster/store/format-version.ts. */
   format: "meta/format",
   /** `meta/written/COUNT`: a single key holding the number of durable batches; see agent/cluster/store/journaled-writer.ts. */
   written: "meta/written/",

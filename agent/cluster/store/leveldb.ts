@@ -7,8 +7,8 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 
 // LevelDB is the only native addon. It is prebuilt, so its install script is disabled (`allowScripts` in package.json).
 // Acknowledged writes are first synced to the journal (agent/cluster/store/write-ahead-journal.ts), and every record has a checksum and a
-// schema. A torn log tail is truncated; other damage stops the agent. Older formats are migrated in idempotent steps
-// and newer ones are refused (agent/cluster/store/format-migrations.ts). Disks that ignore fsync are not tolerated.
+// schema. A torn log tail is truncated; other damage stops the agent. Newer formats are refused
+// (agent/cluster/store/format-version.ts). Disks that ignore fsync are not tolerated.
 
 /** The LevelDB database behind all stores. Values are checksummed records or snapshot chunks. */
 export type Database = Level<string, Uint8Array>;

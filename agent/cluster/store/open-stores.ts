@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { LevelBootstrapStore } from "./bootstrap-store.ts";
 import { JournaledWriter, initBatchCounter, isDiskFullError } from "./journaled-writer.ts";
 import { asStoreDamage, createLevelDatabase, type Database, type BatchOperation } from "./leveldb.ts";
-import { migrateFormat } from "./format-migrations.ts";
+import { checkFormat } from "./format-version.ts";
 import { LevelDisk } from "./disk-health.ts";
 import { LevelIdentityStore, clusterStep } from "./identity-store.ts";
 import { CLUSTER_RANGES, KEYS, prefixRange } from "./key-layout.ts";
@@ -33,8 +33,8 @@ export async function openStores(dir: string, deps: { readonly log: Log }): Prom
   const db = createLevelDatabase(dir);
   await openDatabase(db, dir);
   try {
-    const migrated = await migrateFormat(db, dir, deps.log);
-    if ((await initBatchCounter(db)) || migrated) await reopen(db, dir);
+    await checkFormat(db, dir);
+    if (await initBatchCounter(db)) await reopen(db, dir);
     return createStores(db, await JournaledWriter.open(db, `${dir}.journal`), deps.log, dir);
   } catch (error) {
     await db.close();
