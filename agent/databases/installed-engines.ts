@@ -97,7 +97,7 @@ export class InstalledEngines implements Disposable {
     const installations: Record<string, readonly EngineInstallation[]> = {};
     for (const kind of EngineKind.enum) {
       const { describe } = DRIVERS[kind].installations ?? {};
-      // Agents before 0.6.0 discard a whole report if its `releases` name a product that they do not know.
+      // An engine with several installations reports those instead.
       const release = describe === undefined ? await this.#releaseOf(kind).catch(() => null) : null;
       if (release !== null) releases[kind] = release;
       const described = (await describe?.().catch(() => this.installations?.[kind])) ?? [];

@@ -28,7 +28,7 @@ import type { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import { describeBlockedElection } from "#shared/databases/ha/blocked-election-message.ts";
 import { ExitReason } from "./exit-reason.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { LegacyIsolator } from "#agent/databases/legacy/process-isolation.ts";
+import { IsolationRestarter } from "#agent/databases/isolation-restarter.ts";
 import type { LocalStateStore } from "./local-state.ts";
 import { runReinitializeTask } from "#agent/databases/tasks/reinitialize-replica.ts";
 import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
@@ -116,7 +116,7 @@ export class Database implements AsyncDisposable {
   readonly #loop: DatabaseLoop;
   readonly #exitReason: ExitReason;
   readonly #reinitializer: Reinitializer;
-  readonly #legacyIsolator: LegacyIsolator;
+  readonly #isolationRestarter: IsolationRestarter;
   readonly #sharder: Sharder | null;
   /** The pending request for the database's status report, shared by concurrent callers. */
   #pendingReport: Promise<EngineReport | null> | null = null;
@@ -175,10 +175,10 @@ export class Database implements AsyncDisposable {
       startWatchdog: () => hosted.startWatchdog(),
       onPhaseChange: () => this.#sharder?.wake(),
     });
-    this.#legacyIsolator = new LegacyIsolator(
+    this.#isolationRestarter = new IsolationRestarter(
       {
         ...deps,
-        needsIsolation: () => deps.supervisor.isLegacyUnisolated(workDir),
+        needsIsolation: () => deps.supervisor.awaitsIsolation(workDir),
         whyNotIsolated: () => deps.supervisor.whyNotIsolated(workDir),
         restart: () => this.#reinitializer.restart(),
         switchOver: (reason, signal) => this.#loop.switchOver(reason, signal),
@@ -209,13 +209,13 @@ export class Database implements AsyncDisposable {
     database.#reinitializer.start();
     database.#loop.wake();
     database.#sharder?.start();
-    database.#legacyIsolator.start();
+    database.#isolationRestarter.start();
     return database;
   }
 
   #onProcessStart(): void {
     this.#loop.wake({ type: "started" });
-    this.#legacyIsolator.wake();
+    this.#isolationRestarter.wake();
     this.#sharder?.wake();
   }
 
@@ -310,14 +310,14 @@ export class Database implements AsyncDisposable {
       ),
       report,
       ...(isOlder ? { installed } : {}),
-      ...(this.#legacyIsolator.needsIsolation ? { beside: true } : {}),
+      ...(this.#isolationRestarter.needsIsolation ? { beside: true } : {}),
       ...(copies.length === 0 ? {} : { copies: [...copies] }),
       ...(backup === undefined ? {} : { backup }),
     };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#legacyIsolator[Symbol.asyncDispose]();
+    await this.#isolationRestarter[Symbol.asyncDispose]();
     await Promise.all([this.#loop[Symbol.asyncDispose](), this.#sharder?.[Symbol.asyncDispose]()]);
     await this.#reinitializer[Symbol.asyncDispose]();
     await this.engine[Symbol.asyncDispose]();
@@ -357,7 +357,7 @@ export class Database implements AsyncDisposable {
     const { refusesBelow } = this.#failsafe;
     const { blockedPorts } = this.#loop.state;
     const warning = truncate(
-      [report.warning, this.#legacyIsolator.warning].filter(Boolean).join("; ") || null,
+      [report.warning, this.#isolationRestarter.warning].filter(Boolean).join("; ") || null,
     );
     return {
       ...report,

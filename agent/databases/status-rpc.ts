@@ -17,7 +17,6 @@ const RESPONSE_MS_MAX = 4000;
 
 const PER_HOST = { maxItems: ENGINES_PER_HOST_MAX };
 const REPORT = defineRpc("engines.report", "bulk", {
-  // Agents up to 0.3.0 ignore `node`, and report all their databases.
   request: Type.Object({ node: Type.Optional(Type.String()) }),
   response: Type.Object({ engines: Type.Array(EngineStatus, PER_HOST) }),
   onBadResponse: peerRefused("the host reported its databases in an unknown format"),

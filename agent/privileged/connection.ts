@@ -52,8 +52,7 @@ export async function serveConnection(deps: Deps, limits = LIMITS): Promise<void
       }
       const response = await within(limits.requestMs, handle(request));
       if (response === null) throw new Error("the root helper did not finish the request in time");
-      const keepAlive =
-        (JSON.parse(line) as KeepAlive).keepAlive === true && performance.now() < reuseUntilMs;
+      const keepAlive = performance.now() < reuseUntilMs;
       await respond({ ...response, ...(keepAlive && { keepAlive }) });
       if (!keepAlive) return;
     }

@@ -315,7 +315,7 @@ async function startWorkloads(
   stack.use(databases);
   await databases.start();
   await stack.use(instances).start();
-  await stack.use(balancers).start();
+  stack.use(balancers).start();
   const parts = { registry: replica, clock, log: part("jobs") };
   const deletionHook = deletionHookHandler(
     parts,

@@ -46,7 +46,7 @@ export function describeOverflow({ overflowedLimitBytes: limit }: EngineReport):
 function phaseOf(report: EngineReport, link: ReplicationLink | undefined): Phase | null {
   if (report.takesWrites) return null;
   if (report.sync !== undefined) return report.sync.phase;
-  // Tarantool reports no amounts, and neither do agents before 0.5.0.
+  // Tarantool reports no amounts.
   if (report.configured && isLoading(report)) return "loading";
   if (isInFullSync(report)) return "receiving";
   if (link?.error === null) return report.lacksAof === true ? "persisting" : null;

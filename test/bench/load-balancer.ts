@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { OWN_KEY } from "#agent/instances/balancers/former-balancers.ts";
+import { HAPROXY_DIRECTORY } from "#agent/instances/balancers/haproxy-files.ts";
 import { findWorkers } from "#agent/instances/balancers/haproxy-sockets.ts";
 import { proportionalMegabytes, threadCpuSeconds } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
@@ -76,7 +76,7 @@ export async function benchLoadBalancer(report: Report, fleet: TestFleet, runs: 
   await measureIdle(report, agent, `with ${ADDRESSES} old workers that each keep a connection`);
   for (const connection of connections) connection.destroy();
   // The old workers do not notice that while they wait for a response.
-  for (const worker of (await findWorkers(join(agent.dir, "balancers", OWN_KEY))).slice(1))
+  for (const worker of (await findWorkers(join(agent.dir, "balancers", HAPROXY_DIRECTORY))).slice(1))
     process.kill(Number(worker.pid));
   await measureIdle(report, agent, "on this host");
   await muster("config", "set", "balancer_threads=4");

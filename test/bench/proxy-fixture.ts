@@ -86,7 +86,9 @@ export class ProxyFixture implements AsyncDisposable {
         safe: null,
       },
     ];
-    control.write(`${JSON.stringify({ listen: [HOST], routes, identity } satisfies ProxyConfig)}\n`);
+    control.write(
+      `${JSON.stringify({ listen: [HOST], routes, identity, key: null, hasQuorum: true } satisfies ProxyConfig)}\n`,
+    );
     // A write in `safe` mode verifies the proxy, the primary and replication together.
     const { length } = await generateLoad(await this.#listening(ports.safe), SET, { clients: 1, seconds: 1 });
     if (length === 0) throw new Error("nothing goes through the forwarder");

@@ -67,22 +67,18 @@ export function killDatabase({ workDir }: Database): Promise<void> {
   return killProcessIn(workDir);
 }
 
-/** The host's lease watchdog, and the one that released versions run for each database. */
-const watchdogDirectories = ({ host, name }: Database) => [
-  join(host.dir, "watchdog"),
-  join(host.dir, "engines", name, "guard"),
-];
+const watchdogDirectory = ({ host }: Database): string => join(host.dir, "watchdog");
 
 /** Kills a database and its lease watchdog, as a host crash would. */
 export async function killWithWatchdog(database: Database): Promise<void> {
-  for (const directory of watchdogDirectories(database)) await killProcessIn(directory);
+  await killProcessIn(watchdogDirectory(database));
   await killDatabase(database);
 }
 
 /** Stops a database and its lease watchdog gracefully, so that the database can save its data. */
 export async function shutDown(database: Database): Promise<void> {
   await using supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
-  for (const directory of [...watchdogDirectories(database), database.workDir])
+  for (const directory of [watchdogDirectory(database), database.workDir])
     await supervisor.end(directory, { timeoutMs: 30_000 });
 }
 

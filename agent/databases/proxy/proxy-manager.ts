@@ -94,9 +94,9 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   #link: { readonly controller: AbortController; readonly done: Promise<void> } | null = null;
   /** The build of the proxy that was installed when the agent started. */
   #build = "";
-  /** What the supervisor must do before the next connection to the proxy process. */
-  #due: "replace" | "adopt" | null = null;
-  #reported: ProxyReport["process"];
+  /** Whether the supervisor must adopt the proxy's successor before the next connection. */
+  #isAdoptionDue = false;
+  #reported: ProxyReport["process"] | undefined;
   #ports: readonly PortReport[] = [];
   #closed: readonly ClosedPort[] = [];
   readonly #listeners = new Set<() => void>();
@@ -257,7 +257,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     let isReported = false;
     while (!signal.aborted) {
       const failure = await this.#runControlSession(signal);
-      if (this.#due !== null && !signal.aborted) await this.#adoptOrReplace();
+      if (this.#isAdoptionDue && !signal.aborted) await this.#adoptSuccessor();
       if (failure === null) [fromMs, isReported] = [clock.monotonicMs(), false];
       else if (!isReported && clock.monotonicMs() - fromMs > START_MS_MAX) {
         isReported = true;
@@ -300,18 +300,15 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
 
   #handleReport(line: string, disconnect: () => void): void {
     const { registry, log } = this.#deps;
-    const report = JSON.parse(line) as ProxyReport;
-    if (report.process === undefined) {
-      this.#due = "replace";
-      return disconnect();
-    }
+    const report: unknown = JSON.parse(line);
+    if (!Value.Check(ProxyReport, report)) return;
     const [former, { pid, build, handoverFailure }] = [this.#reported, report.process];
     this.#reported = report.process;
     if (pid !== former?.pid && pid !== (this.#supervisor.pidOf(this.#options.directory) ?? pid)) {
-      this.#due = "adopt";
+      this.#isAdoptionDue = true;
       return disconnect();
     }
-    if (Value.Check(ProxyReport, report)) this.#updatePorts(report.ports);
+    this.#updatePorts(report.ports);
     // The registry has no event for a change of its quorum.
     if (this.#config?.hasQuorum !== registry.status().quorum) this.#debouncer.schedule();
     if (build === this.#build) return;
@@ -325,18 +322,9 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     this.renew();
   }
 
-  /**
-   * Adopts a proxy's successor, or replaces a proxy that cannot hand its ports over. Those are closed meanwhile, so the
-   * delay after a crash must not apply.
-   */
-  async #adoptOrReplace(): Promise<void> {
-    const due = this.#due;
-    this.#due = null;
-    if (due === "adopt") await this.#supervisor.release(this.#options.directory);
-    else
-      await this.#stopProcess().catch((err: unknown) => {
-        this.#deps.log.warn({ err }, "failed to stop the outdated proxy process");
-      });
+  async #adoptSuccessor(): Promise<void> {
+    this.#isAdoptionDue = false;
+    await this.#supervisor.release(this.#options.directory);
     this.#startProcess();
   }
 

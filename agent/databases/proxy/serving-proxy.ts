@@ -31,7 +31,7 @@ export class ServingProxy {
   readonly #draining = new DrainingProxies();
   readonly #locator = new PrimaryLocator((node, term) => this.#locate(node, term));
   readonly #socketPath = resolve(CONTROL_SOCKET);
-  #config: ProxyConfig = { listen: [], routes: [] };
+  #config: ProxyConfig = { listen: [], routes: [], key: null, hasQuorum: false };
   #known = new KnownPrimaries([], [], 0);
   #servers: readonly Server[] = [];
   #socketInode: number | undefined;
@@ -126,7 +126,7 @@ export class ServingProxy {
 
   #poll(): void {
     const replicas = this.#known.poll(performance.now());
-    this.#locator.ask(replicas, this.#config.key ?? null);
+    this.#locator.ask(replicas, this.#config.key);
     if (replicas.length > 0) this.#route();
   }
 

@@ -24,7 +24,7 @@ export function readStoredRoutes(): ProxyState {
   } catch {
     // The proxy waits for its agent.
   }
-  return { config: { listen: [], routes: [] }, primaries: [] };
+  return { config: { listen: [], routes: [], key: null, hasQuorum: false }, primaries: [] };
 }
 
 /** Stores the proxy's latest state in the background. */

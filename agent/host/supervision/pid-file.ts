@@ -15,7 +15,7 @@ const Stored = Type.Object({
   unit: Type.Optional(Type.String()),
   /** The inode of the pid file's directory, so that a copied directory does not claim the original's process. */
   inode: Type.Integer(),
-  /** The supervising agent's pid and start time. Not written before 0.3.0. */
+  /** The supervising agent's pid and start time. */
   agent: Type.Optional(Type.Object({ pid: Type.Integer(), startTicks: Type.String() })),
 });
 

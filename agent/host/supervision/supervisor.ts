@@ -68,12 +68,12 @@ export class Supervisor implements AsyncDisposable {
     return this.#processes.get(workDir)?.unit ?? null;
   }
 
-  /** Returns whether the process runs as the agent's user because an agent without isolation started it. */
-  isLegacyUnisolated(workDir: string): boolean {
-    return this.#processes.get(workDir)?.isLegacyUnisolated ?? false;
+  /** Returns whether the process runs as the agent's user although its next start would isolate it. */
+  awaitsIsolation(workDir: string): boolean {
+    return this.#processes.get(workDir)?.awaitsIsolation ?? false;
   }
 
-  /** Why a process is not isolated on a host that supports it. Null if isolated or `isLegacyUnisolated`. */
+  /** Why a process is not isolated on a host that supports it. Null if isolated or `awaitsIsolation`. */
   whyNotIsolated(workDir: string): string | null {
     return this.#processes.get(workDir)?.whyNotIsolated ?? null;
   }
@@ -87,13 +87,6 @@ export class Supervisor implements AsyncDisposable {
   async activityOf(workDir: string): Promise<Activity | null> {
     const identity = await readOwnPidFile(workDir);
     return identity === null || !isAlive(identity) ? null : activityOf(identity.pid);
-  }
-
-  /** Sends SIGUSR1, on which HAProxy finishes its connections and exits. For a process that is not supervised. */
-  async signalSoftStop(workDir: string): Promise<void> {
-    const identity = await readOwnPidFile(workDir);
-    if (identity !== null && (identity.unit !== undefined || isAlive(identity)))
-      await this.#signal(identity, "SIGUSR1");
   }
 
   /** Kills the directory's process, which is then restarted as usual. Rejects if it does not exit in time. */
@@ -160,7 +153,7 @@ class SupervisedProcess implements AsyncDisposable {
   command: Command;
   pid: number | null = null;
   unit: string | null = null;
-  isLegacyUnisolated = false;
+  awaitsIsolation = false;
   whyNotIsolated: string | null = null;
   #isRestartedBySystemd = false;
   readonly #deps: { readonly clock: Clock; readonly privileged: Privileged | null };
@@ -213,7 +206,7 @@ class SupervisedProcess implements AsyncDisposable {
       const couldBeIsolated =
         found?.unit === null && this.#deps.privileged !== null && isolated !== undefined && obstacle === null;
       // An operator's running command is not restarted just for an isolation trial, since the trial may fail.
-      this.isLegacyUnisolated = couldBeIsolated && trial === undefined;
+      this.awaitsIsolation = couldBeIsolated && trial === undefined;
       this.whyNotIsolated = couldBeIsolated && trial !== undefined ? NOT_YET_TRIED : obstacle;
       const running =
         found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: detached }));

@@ -9,8 +9,6 @@ const NO_IPV6 = new Set(["EAFNOSUPPORT", "EADDRNOTAVAIL"]);
 interface Sockets {
   /** The running HAProxy's binds, by frontend. */
   readonly held: ReadonlyMap<string, readonly Bind[]>;
-  /** The binds that other load balancers will give up. */
-  readonly released: readonly Bind[];
   /** Unlike the agent, an isolated HAProxy may bind ports below 1024. */
   readonly isIsolated: boolean;
 }
@@ -23,7 +21,7 @@ export async function bindableFrontends(
   desired: readonly Frontend[],
   sockets: Sockets,
 ): Promise<{ readonly frontends: readonly Frontend[]; readonly blocked: BalancerReport["blocked"] }> {
-  const own = [...sockets.held.values(), sockets.released].flat();
+  const own = [...sockets.held.values()].flat();
   const ownNames = new Set(own.map(nameOfBind));
   const frontends: Frontend[] = [];
   const blocked = new Map<number, string>();

@@ -15,7 +15,6 @@ import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { isRefusedByHaproxy } from "./certificate-trial.ts";
-import type { FormerBalancers } from "./former-balancers.ts";
 import type { HaproxySetup } from "./haproxy.ts";
 import { SiteCertificates } from "./site-certificates.ts";
 
@@ -34,11 +33,9 @@ export interface BalancerOptions extends HostSettings {
   readonly directory: string;
 }
 
-type Deps = DesiredSetupDeps & { readonly former: Pick<FormerBalancers, "hasHttps"> };
-
 /** Gathers the facts from which `planHaproxy` decides what this host's load balancer runs. */
 export class DesiredSetup {
-  readonly #deps: Deps;
+  readonly #deps: DesiredSetupDeps;
   readonly #options: BalancerOptions;
   readonly #certificates: SiteCertificates;
   /** The addresses that this host's instances use, by instance. */
@@ -46,7 +43,7 @@ export class DesiredSetup {
   /** The same for the VMs of other hosts. */
   readonly #usedByVms = new Map<string, readonly string[]>();
 
-  constructor(deps: Deps, options: BalancerOptions) {
+  constructor(deps: DesiredSetupDeps, options: BalancerOptions) {
     this.#deps = deps;
     this.#options = options;
     const isRefused = (pem: string) => isRefusedByHaproxy(options.directory, pem);
@@ -69,12 +66,12 @@ export class DesiredSetup {
 
   /** Returns null if there is nothing to serve. */
   async setup(): Promise<(HaproxySetup & Pick<Host, "thumbprint">) | null> {
-    const { registry, membership, self, host, former } = this.#deps;
+    const { registry, membership, self, host } = this.#deps;
     const [member, offer] = [registry.state.members.get(self), host.balancerOffer];
     if (member === undefined || listenAddressOf(offer, ANY_HOSTS) === null) return null;
     const sites = sitesOf(registry.state);
     const certificates = await this.#certificates.of(sites);
-    const addresses = await this.#addresses(member, former.hasHttps ? sites.map(({ name }) => name) : []);
+    const addresses = await this.#addresses(member);
     const thumbprint = challengeThumbprintOf(registry.state);
     const { threads, trusted, ipv6 } = this.#options;
     const facts = { threads, trusted, ipv6, member, offer, addresses, sites, certificates, thumbprint };
@@ -83,8 +80,8 @@ export class DesiredSetup {
     return plan.pools.length === 0 ? null : { plan, certificates: Object.fromEntries(pems), thumbprint };
   }
 
-  async #addresses(own: Member, others: readonly string[]): Promise<Host["addresses"]> {
-    const names = new Set([...others, ...[...this.#used.values()].flat()]);
+  async #addresses(own: Member): Promise<Host["addresses"]> {
+    const names = new Set([...this.#used.values()].flat());
     if (names.size === 0) return new Map();
     // Local connections to a secondary address come from its NIC's primary one.
     const source = (await sourceAddressFor(own.addr)) ?? own.addr;

@@ -1,5 +1,7 @@
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
+/** HAProxy's directory, below that of the host's load balancer. */
+export const HAPROXY_DIRECTORY = "host";
 /** The files that exist only while a site needs them. */
 const SITE_FILE = /\.(?:pem|list|map)$/;
 

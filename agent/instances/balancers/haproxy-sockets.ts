@@ -29,11 +29,10 @@ const ROWS = { backends: 2, servers: 4, listeners: 8 };
 
 /** An HAProxy process that handles requests. */
 export class Worker {
-  /** Null for a standalone HAProxy, which 0.4 started and which has no master. */
-  readonly pid: string | null;
+  readonly pid: string;
   readonly #directory: string;
 
-  constructor(directory: string, pid: string | null) {
+  constructor(directory: string, pid: string) {
     this.#directory = directory;
     this.pid = pid;
   }
@@ -78,11 +77,12 @@ export class Worker {
   }
 
   async send(commands: readonly string[]): Promise<string> {
-    const [socket, prefix] = this.pid === null ? [ADMIN_SOCKET, ""] : [MASTER_SOCKET, `@!${this.pid} `];
     let output = "";
     for (let from = 0; from < commands.length; from += COMMANDS_PER_LINE) {
-      const line = commands.slice(from, from + COMMANDS_PER_LINE).map((command) => prefix + command);
-      output += await sendLine(this.#directory, socket, line.join(";"));
+      const line = commands
+        .slice(from, from + COMMANDS_PER_LINE)
+        .map((command) => `@!${this.pid} ${command}`);
+      output += await sendLine(this.#directory, MASTER_SOCKET, line.join(";"));
     }
     return output;
   }
@@ -102,15 +102,8 @@ export async function findWorkers(directory: string): Promise<readonly Worker[]>
     if (pids.length > 0) return pids.map((pid) => new Worker(directory, pid));
   }
   // The master's socket is closed during a reload, but the workers' socket is not.
-  const info = await askCurrentWorker(directory);
-  if (info === null) return [];
-  if (info.startsWith("Name:") && parseDescription(info) === null) return [new Worker(directory, null)];
+  if ((await sendLine(directory, ADMIN_SOCKET, "show info").catch(ifNotListening)) === null) return [];
   throw new Error("HAProxy is reloading or not responding");
-}
-
-/** Returns `show info`, or null if no worker accepts connections. */
-export function askCurrentWorker(directory: string): Promise<string | null> {
-  return sendLine(directory, ADMIN_SOCKET, "show info").catch(ifNotListening);
 }
 
 export function askMaster(directory: string, command: "show proc" | "reload"): Promise<string> {

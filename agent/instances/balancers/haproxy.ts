@@ -26,7 +26,6 @@ import {
 import { isOutgrown, serversOf, slotUpdateCommands } from "#shared/scaling-groups/haproxy/slots.ts";
 import type { BalancerReport } from "#shared/model/balancer-report.ts";
 import { bindableFrontends } from "./bindable-frontends.ts";
-import type { FormerBalancer, FormerBalancers } from "./former-balancers.ts";
 import { HaproxyFiles } from "./haproxy-files.ts";
 import { askMaster, findWorkers, type BusySlots, type Worker } from "./haproxy-sockets.ts";
 import { OldWorkers } from "./old-workers.ts";
@@ -38,9 +37,8 @@ const RELOAD_POLL_MS = 20;
 const OUTPUT_TAIL_CHARS = 500;
 
 interface Deps {
-  readonly supervisor: Pick<Supervisor, "run" | "end" | "whyNotIsolated" | "isLegacyUnisolated">;
+  readonly supervisor: Pick<Supervisor, "run" | "end" | "whyNotIsolated" | "awaitsIsolation">;
   readonly privileged: Privileged | null;
-  readonly former: Pick<FormerBalancers, "listening" | "handOver" | "busySlots">;
   readonly clock: Clock;
   readonly log: Log;
   /** Called when HAProxy starts or restarts, at which point its backends may be outdated. */
@@ -87,17 +85,12 @@ export class Haproxy {
     const { pools } = setup.plan;
     const worker = await this.#currentWorker(setup);
     let slots = await route(worker, pools);
-    const former = await this.#deps.former.listening();
-    const { plan, blocked } = await this.#bindable(setup.plan, worker, former);
+    const { plan, blocked } = await this.#bindable(setup.plan, worker);
     const isCurrent =
       !this.isReloadDue &&
       (await worker.description()) === descriptionOf(plan) &&
       !pools.some((pool) => isOutgrown(pool, slots.get(pool.name) ?? []));
-    const running = new Map([...slotsOfFormer(former), ...slots]);
-    const reload = async (): Promise<void> => {
-      if (!isCurrent) slots = byPool(await (await this.#reload({ ...setup, plan }, running)).slots());
-    };
-    await (former.length === 0 ? reload() : this.#deps.former.handOver(former, reload));
+    if (!isCurrent) slots = byPool(await (await this.#reload({ ...setup, plan }, slots)).slots());
     // systemd may restart the unit with these files, which must not name former backends.
     await this.#writeFiles({ ...setup, plan }, slots, { keepsHealth: false });
     await this.#old.tend((await findWorkers(this.#directory)).slice(1));
@@ -116,7 +109,7 @@ export class Haproxy {
         slots: slots.filter((one) => (age === 0 && one.isOpen) || busy.has(keyOfSlot(one))),
       });
     }
-    return [...found, ...(await this.#deps.former.busySlots(matches))];
+    return found;
   }
 
   async currentWorker(): Promise<Worker | undefined> {
@@ -151,13 +144,12 @@ export class Haproxy {
 
   /** Adopts or starts HAProxy, and sets what it starts with next time. */
   #supervise(setup: HaproxySetup): void {
-    const { supervisor, former, onStart } = this.#deps;
+    const { supervisor, onStart } = this.#deps;
     const command = [HAPROXY_PROGRAM, ...HAPROXY_ARGUMENTS] as const;
     const prepare = async (): Promise<readonly string[]> => {
       this.#files.forget();
-      const { plan } = await this.#bindable(setup.plan, null, []);
-      const slots = slotsOfFormer(await former.listening().catch(() => []));
-      await this.#writeFiles({ ...setup, plan }, slots, { keepsHealth: true });
+      const { plan } = await this.#bindable(setup.plan, null);
+      await this.#writeFiles({ ...setup, plan }, new Map(), { keepsHealth: false });
       return [];
     };
     const directories = [{ path: this.#directory }];
@@ -165,15 +157,14 @@ export class Haproxy {
     supervisor.run({ command, workDir: this.#directory, prepare, isolated }, { started: onStart });
   }
 
-  async #bindable(plan: HaproxyPlan, worker: Worker | null, former: readonly FormerBalancer[]) {
+  async #bindable(plan: HaproxyPlan, worker: Worker | null) {
     const { supervisor, privileged } = this.#deps;
     const isIsolated =
       privileged !== null &&
       supervisor.whyNotIsolated(this.#directory) === null &&
-      !supervisor.isLegacyUnisolated(this.#directory);
+      !supervisor.awaitsIsolation(this.#directory);
     const held = (await worker?.binds()) ?? new Map();
-    const released = former.flatMap(({ binds }) => binds);
-    const { frontends, blocked } = await bindableFrontends(plan.frontends, { held, released, isIsolated });
+    const { frontends, blocked } = await bindableFrontends(plan.frontends, { held, isIsolated });
     return { plan: { ...plan, frontends }, blocked };
   }
 
@@ -214,7 +205,6 @@ export class Haproxy {
 
 const byPool = (slots: readonly Slot[]): SlotsByPool => Map.groupBy(slots, ({ pool }) => pool);
 const closedOf = (slots: readonly Slot[]): readonly Slot[] => slots.filter(({ isOpen }) => !isOpen);
-const slotsOfFormer = (former: readonly FormerBalancer[]) => byPool(former.flatMap(({ slots }) => slots));
 
 /** Makes those pools that a worker has route to exactly their backends, and returns its slots. */
 async function route(worker: Worker, pools: readonly Pool[]): Promise<SlotsByPool> {

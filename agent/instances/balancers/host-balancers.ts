@@ -15,7 +15,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC, type Topic } from "#shared/registry/tables.ts";
 import { BalancerStatus, type StatusDeps } from "./balancer-status.ts";
 import { DesiredSetup, type BalancerOptions, type DesiredSetupDeps } from "./desired-setup.ts";
-import { FormerBalancers, OWN_KEY } from "./former-balancers.ts";
+import { HAPROXY_DIRECTORY } from "./haproxy-files.ts";
 import { Haproxy } from "./haproxy.ts";
 import { watchLostBackends } from "./lost-backends.ts";
 import type { OpenRequests } from "./open-requests.ts";
@@ -52,7 +52,6 @@ interface Deps extends DesiredSetupDeps {
 export class Balancers implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #stack = new AsyncDisposableStack();
-  readonly #former: FormerBalancers;
   readonly #desired: DesiredSetup;
   readonly #haproxy: Haproxy;
   readonly #status: BalancerStatus;
@@ -63,16 +62,15 @@ export class Balancers implements AsyncDisposable {
   #given: { readonly plan: string; readonly dueMs: number } | null = null;
 
   private constructor(deps: Deps & { readonly privileged: Privileged | null }, options: BalancerOptions) {
-    const [directory, supervisor] = [join(options.directory, OWN_KEY), this.#stack.use(new Supervisor(deps))];
-    const former = new FormerBalancers({ ...deps, supervisor }, options);
+    const directory = join(options.directory, HAPROXY_DIRECTORY);
+    const supervisor = this.#stack.use(new Supervisor(deps));
     const onStart = (): void => {
       this.#given = null;
       this.refresh();
     };
     this.#deps = deps;
-    this.#former = former;
-    this.#desired = new DesiredSetup({ ...deps, former }, options);
-    this.#haproxy = new Haproxy({ ...deps, supervisor, former, onStart }, { directory });
+    this.#desired = new DesiredSetup(deps, options);
+    this.#haproxy = new Haproxy({ ...deps, supervisor, onStart }, { directory });
     this.#status = new BalancerStatus(deps);
     this.#mayRun = existsSync(directory);
     const onError = (err: unknown): void => deps.log.error({ err }, "failed to reconcile the load balancer");
@@ -83,10 +81,9 @@ export class Balancers implements AsyncDisposable {
     return new Balancers({ ...deps, privileged: await findPrivileged() }, options);
   }
 
-  async start(): Promise<void> {
+  start(): void {
     const { registry, membership, host, secrets, openRequests } = this.#deps;
     const refresh = (): void => this.refresh();
-    await this.#former.find();
     this.#desired.noteInstances(null);
     this.#stack.use(
       registry.watch(TOPICS, (changes) => {
@@ -139,8 +136,7 @@ export class Balancers implements AsyncDisposable {
     const { clock } = this.#deps;
     try {
       // After an agent restart, catch up first so that a stale registry does not undo working routing.
-      if (!this.#hasCaughtUp && (this.#mayRun || this.#former.exist))
-        await this.#catchUp().catch(() => undefined);
+      if (!this.#hasCaughtUp && this.#mayRun) await this.#catchUp().catch(() => undefined);
       this.#hasCaughtUp = true;
       const beganMs = clock.monotonicMs();
       const setup = await this.#desired.setup();
@@ -169,12 +165,10 @@ export class Balancers implements AsyncDisposable {
 
   /** Stops what runs, once the registry is known to be current. */
   async #stop(): Promise<number> {
-    const former = await this.#former.listening();
-    if (this.#mayRun || former.length > 0) {
+    if (this.#mayRun) {
       await this.#catchUp();
       if ((await this.#desired.setup()) !== null) return 0;
       this.#given = null;
-      await this.#former.retire(former);
       await this.#haproxy.stop();
       this.#mayRun = false;
     }

@@ -4,10 +4,9 @@ import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { certificateFileOf } from "#shared/scaling-groups/haproxy/site-frontends.ts";
-import { namesOf } from "#shared/model/https.ts";
 import { storedCertificateOf } from "#shared/registry/queries/site-certificates.ts";
 import { certificateSourcesOf, type Site } from "#shared/registry/queries/sites.ts";
-import { FORMER_HTTPS_KEY, OWN_KEY } from "./former-balancers.ts";
+import { HAPROXY_DIRECTORY } from "./haproxy-files.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
@@ -28,7 +27,7 @@ export class SiteCertificates {
   readonly #directory: string;
   #loaded = new Map<string, Loaded>();
 
-  /** `directory` is that of all load balancers. */
+  /** `directory` holds HAProxy's. */
   constructor(deps: Deps, options: { readonly directory: string }) {
     this.#deps = deps;
     this.#directory = options.directory;
@@ -38,14 +37,14 @@ export class SiteCertificates {
   async of(sites: readonly Site[]): Promise<ReadonlyMap<string, ServerCertificate>> {
     const loaded = new Map<string, Loaded>();
     for (const [name, secret] of certificateSourcesOf(sites))
-      loaded.set(name, await this.#load(name, secret, sites));
+      loaded.set(name, await this.#load(name, secret));
     this.#loaded = loaded;
     return new Map(
       [...loaded].flatMap(([name, { certificate }]) => (certificate ? [[name, certificate]] : [])),
     );
   }
 
-  async #load(name: string, secret: string | null, sites: readonly Site[]): Promise<Loaded> {
+  async #load(name: string, secret: string | null): Promise<Loaded> {
     const { registry, secrets, log, isRefused } = this.#deps;
     const stored = storedCertificateOf(registry.state, name, secret);
     const { ciphertext = "" } = stored ?? {};
@@ -54,7 +53,7 @@ export class SiteCertificates {
     const value = stored === null ? "" : secrets.open(ciphertext, stored.context);
     const isKeyMissing = value === null;
     if (known?.ciphertext === ciphertext && isKeyMissing) return known;
-    const former = known === undefined ? await this.#onDisk(name, sites) : known.certificate;
+    const former = known === undefined ? await this.#onDisk(name) : known.certificate;
     let parsed = isKeyMissing
       ? "this host lacks the secret's key, and is requesting it"
       : parseServerCertificate(Buffer.from(value, "base64").toString(), name);
@@ -70,19 +69,12 @@ export class SiteCertificates {
   }
 
   /** Returns the certificate with which an earlier run of the agent served a name. */
-  async #onDisk(name: string, sites: readonly Site[]): Promise<ServerCertificate | null> {
-    const ids = sites.flatMap(({ id, https }) => (namesOf(https).includes(name) ? id : []));
-    for (const path of [
-      `${OWN_KEY}/${certificateFileOf(name)}`,
-      ...ids.map((id) => `${FORMER_HTTPS_KEY}/${id}.pem`),
-    ]) {
-      const text = await new WorkloadPath(this.#directory)
-        .below(path)
-        .readText()
-        .catch(() => "");
-      const parsed = parseServerCertificate(text, name);
-      if (typeof parsed !== "string" && !(await this.#deps.isRefused(parsed.pem))) return parsed;
-    }
-    return null;
+  async #onDisk(name: string): Promise<ServerCertificate | null> {
+    const text = await new WorkloadPath(this.#directory)
+      .below(`${HAPROXY_DIRECTORY}/${certificateFileOf(name)}`)
+      .readText()
+      .catch(() => "");
+    const parsed = parseServerCertificate(text, name);
+    return typeof parsed === "string" || (await this.#deps.isRefused(parsed.pem)) ? null : parsed;
   }
 }

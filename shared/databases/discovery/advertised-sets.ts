@@ -79,7 +79,7 @@ function writerOf(
   if (record === undefined) return null;
   const { node, former, term, writer, begun = false } = record;
   if (writer !== undefined) return { node: writer.node, isCurrent: node !== null && writer.term === term };
-  // Older agents do not record which node last accepted writes (`writer`).
+  // No node has been recorded as accepting writes yet.
   const last = node ?? former;
   return last === null ? null : { node: last, isCurrent: node !== null && begun };
 }

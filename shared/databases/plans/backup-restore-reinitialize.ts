@@ -47,7 +47,7 @@ export const RestoreSpec = Type.Object({
   /** Id of the backup, and a host that can reach it. */
   backup: Type.String({ minLength: 1, maxLength: 512 }),
   from: Peer,
-  /** Whether the manifest must be authentic when it is fetched. Agents before 0.6 ignore the field. */
+  /** Whether the manifest must be authentic when it is fetched. */
   authenticated: Type.Optional(Type.Boolean()),
   /** An RDB file to restore instead. `backup` is then its name for messages. Needs rules level 4. */
   dump: Type.Optional(DumpLocation),

@@ -46,7 +46,6 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
     ...authenticationOf(backup),
     ...backup.target,
   };
-  // Older agents can neither validate a backup's engine options nor roll back a failed database creation.
   return databaseJobSpec(
     { what: "create_database", set: { ...set, saved_cfg: optionsFor(request, backup) }, restore },
     name,

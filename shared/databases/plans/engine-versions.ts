@@ -5,7 +5,7 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-// Placement on hosts with different engine versions. Agents before 0.5.0 report none, and pass every check.
+// Placement on hosts with different engine versions. A host that reports none passes every check.
 
 /** Puts a host first whose data the others can load, and otherwise keeps the order. */
 export function oldestFirst(

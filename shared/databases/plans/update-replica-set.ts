@@ -72,7 +72,7 @@ export const SetChange = Type.Object({
   options: Type.Optional(EngineOptions),
   /** Rotates the database password. The task's host generates it, so it is never stored in a job. */
   new_password: Type.Optional(Type.Literal(true)),
-  /** A login that the caller chose, encrypted for the replica set. Agents before level 4 ignore it. */
+  /** A login that the caller chose, encrypted for the replica set. */
   user: Type.Optional(EncryptedLogin),
   login: Type.Optional(LoginChange),
   logins: Type.Optional(LoginRoles),

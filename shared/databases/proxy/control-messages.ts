@@ -45,14 +45,14 @@ export interface Route {
    * Null disables this.
    */
   readonly safe: ConfirmationConfig | null;
-  /** All replicas of a `safe` Redis. Absent while older agents may run one without an AOF: WAIT alone decides. */
+  /** All replicas of a `safe` Redis. */
   readonly peers?: readonly Server[];
   /** Set when a read port targets the primary, so the proxy must block writes. `login` is the registered one. */
   readonly readOnly?: { readonly protocol: ClientProtocol; readonly login: Login | null };
-  /** Lets a proxy without an agent follow the primary. Absent before rules level 5. */
+  /** Lets a proxy without an agent follow the primary. */
   readonly withoutAgent?: {
-    /** The replica set's term, even while it has no primary. Absent before 0.6.0. */
-    readonly term?: number;
+    /** The replica set's term, even while it has no primary. */
+    readonly term: number;
     /** The primary that this route was made for, or null if there is none. */
     readonly primary: { readonly node: string; readonly term: number } | null;
     /** Each replica, and this port's route if that is the primary instead. */
@@ -70,15 +70,15 @@ export type PrimaryQuery = { readonly node: string; readonly nonce: string } & (
 export interface ProxyConfig {
   /** IP addresses that the database proxy listens on. */
   readonly listen: readonly string[];
-  /** The ports that listen on other addresses than `listen`. Absent before 0.6.0. */
+  /** The ports that listen on other addresses than `listen`. Absent if there are none. */
   readonly private?: { readonly ports: readonly number[]; readonly listen: readonly string[] };
   readonly routes: readonly Route[];
-  /** The key for datagrams to lease watchdogs. Absent before 0.5.0. */
-  readonly key?: string | null;
+  /** The key for datagrams to lease watchdogs. */
+  readonly key: string | null;
   /** The certificate and key for TLS clients, in PEM. Absent if no route needs them, or the host has none. */
   readonly identity?: { readonly certificate: string; readonly key: string };
-  /** False if the agent may have missed a failover. Absent before 0.6.0. */
-  readonly hasQuorum?: boolean;
+  /** False if the agent may have missed a failover. */
+  readonly hasQuorum: boolean;
 }
 
 /** What a proxy's connections depend on. */
@@ -112,10 +112,11 @@ export type PortReport = Readonly<Static<typeof PortReport>>;
 /** The proxy's status report to its agent, as one line of JSON. */
 export const ProxyReport = Type.Object({
   version: Type.String(),
-  /** Absent before 0.6.0, whose proxies cannot hand their ports over. */
-  process: Type.Optional(
-    Type.Object({ pid: Type.Integer(), build: Type.String(), handoverFailure: Nullable(Type.String()) }),
-  ),
+  process: Type.Object({
+    pid: Type.Integer(),
+    build: Type.String(),
+    handoverFailure: Nullable(Type.String()),
+  }),
   ports: Type.Array(PortReport),
 });
 export type ProxyReport = Readonly<Static<typeof ProxyReport>>;

@@ -55,7 +55,7 @@ export class KnownPrimaries {
     );
   }
 
-  configure({ routes, hasQuorum = true }: Pick<ProxyConfig, "routes" | "hasQuorum">, nowMs: number): void {
+  configure({ routes, hasQuorum }: Pick<ProxyConfig, "routes" | "hasQuorum">, nowMs: number): void {
     [this.#routes, this.#hasQuorum, this.#aloneSinceMs] = [routes, hasQuorum, null];
     const sets = new Map(routes.map((route) => [route.replicaset, route]));
     for (const replicaset of this.#primaries.keys())
@@ -133,5 +133,5 @@ export class KnownPrimaries {
 
 /** The set's term as the agent knows it. A read port's own term is always 0. */
 function termOf({ withoutAgent, term }: Route): number {
-  return withoutAgent?.term ?? withoutAgent?.primary?.term ?? term;
+  return withoutAgent?.term ?? term;
 }

@@ -1,4 +1,4 @@
-import { mkdir, mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readdir, rm } from "node:fs/promises";
 import { Agent, createServer, get, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { once } from "node:events";
@@ -12,7 +12,6 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
-import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { BalancerOffer } from "#shared/scaling-groups/balancer-hosts.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -27,7 +26,7 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import type { BusyBackends } from "#agent/instances/balancers/open-requests.ts";
 import type { BalancerReport } from "#shared/model/balancer-report.ts";
-import { askCurrentWorker } from "#agent/instances/balancers/haproxy-sockets.ts";
+import { findWorkers } from "#agent/instances/balancers/haproxy-sockets.ts";
 import { OLD_WORKERS_MAX } from "#agent/instances/balancers/old-workers.ts";
 
 // Tests that a real HAProxy routes to the registry's nodes despite agent, HAProxy and node failures.
@@ -132,7 +131,7 @@ async function start(clock: SystemClock = new NoResyncClock()): Promise<void> {
     { ...deps, host, secrets: { open: () => null, onKey: () => new DisposableStack() } },
     { directory, threads: 2, trusted: [], ipv6: "off" },
   );
-  await balancers.start();
+  balancers.start();
 }
 
 async function submit(...all: readonly Command[]): Promise<void> {
@@ -374,59 +373,6 @@ test("the old port serves until the new one is free, and then finishes its reque
   expect(await slow.body).toBe("finished");
 });
 
-/** What 0.4.0 writes for a policy with only a port. */
-const releasedConfig = (): string => `# Made by muster, which makes it anew.
-global
-  stats socket unix@admin mode 666 level admin
-  maxconn 8000
-  no strict-limits
-defaults
-  mode http
-  timeout connect 3s
-  timeout client 50000ms
-  timeout server 600000ms
-  timeout tunnel 3600000ms
-  retries 3
-  option redispatch 1
-  option forwardfor
-  timeout http-request 10s
-frontend clients
-  bind 127.0.0.1:${port}
-  maxconn 8000
-  default_backend nodes
-backend nodes
-  balance roundrobin
-  retry-on conn-failure empty-response
-  http-request disable-l7-retry unless { method GET HEAD OPTIONS }
-  timeout check 5s
-  server-template n 1000 127.0.0.1:1 disabled check inter 10s fastinter 1s downinter 1s fall 3 rise 1
-`;
-
-test("replaces an HAProxy that 0.4.0 started, which finishes its requests", async () => {
-  await balancers[Symbol.asyncDispose]();
-  const workDir = join(directory, "farm");
-  await mkdir(workDir);
-  await writeFile(join(workDir, "haproxy.cfg"), `${releasedConfig()}  server n0 127.0.0.1:${portOf(0)}\n`);
-  {
-    await using supervisor = new Supervisor({ clock: new SystemClock(), log });
-    supervisor.run({ command: ["haproxy", "-db", "-f", "haproxy.cfg"], workDir });
-    await untilServedBy("0");
-  }
-  const slow = await startSlowRequest();
-  await attach();
-  await start();
-  await vi.waitFor(() => expect(log.matching("replaced the load balancers")).toHaveLength(1), LONG);
-  reportStates("failed");
-  await untilServedBy("1", "2");
-  held[0]?.end("finished");
-  expect(await slow.body).toBe("finished");
-  await vi.waitFor(async () => {
-    await balancers[Symbol.asyncDispose]();
-    await start();
-    expect(await readdir(directory)).toEqual(["host"]);
-  }, LONG);
-});
-
 test("a health check has a Host header, and the host reports a group that fails it", async () => {
   await attach(CHECKED);
   const [{ headers }] = (await once(servers[0] as Server, "request")) as [IncomingMessage];
@@ -453,8 +399,8 @@ test("counts requests, and asks HAProxy nothing while its setup stays the same",
     },
   ]);
 
-  const calls = async () =>
-    Number(/CumReq: (\d+)/.exec((await askCurrentWorker(join(directory, "host"))) ?? "")?.[1]);
+  const [worker] = await findWorkers(join(directory, "host"));
+  const calls = async () => Number(/CumReq: (\d+)/.exec((await worker?.send(["show info"])) ?? "")?.[1]);
   const first = await calls();
   for (let i = 0; i < 20; i += 1) {
     reportStates();

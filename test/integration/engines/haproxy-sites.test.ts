@@ -11,7 +11,6 @@ import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
-import { FormerBalancers } from "#agent/instances/balancers/former-balancers.ts";
 import { Haproxy } from "#agent/instances/balancers/haproxy.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { planHaproxy, type Host } from "#shared/scaling-groups/haproxy/host-plan.ts";
@@ -68,7 +67,7 @@ beforeAll(async () => {
   const issued = await issueTestCertificate({ name: "a", hosts: ["shop.test", "*.shop.test", "quiet.test"] });
   pem = issued.certificate + issued.key;
   const deps = { supervisor, privileged: null, clock, log, onStart: () => {} };
-  haproxy = new Haproxy({ ...deps, former: new FormerBalancers(deps, { directory }) }, { directory });
+  haproxy = new Haproxy(deps, { directory });
   await serve();
 });
 

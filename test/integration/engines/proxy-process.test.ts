@@ -102,7 +102,7 @@ async function connectAgent() {
 
 async function routeTo(name: string, term = 1): Promise<void> {
   const routes = [{ replicaset: "set", port, target: await database(name), term, safe: null }];
-  (await connectAgent()).send({ listen: [HOST], routes });
+  (await connectAgent()).send({ listen: [HOST], routes, key: null, hasQuorum: true });
   await vi.waitFor(async () => expect(await askOnce()).toBe(name), LONG);
 }
 
@@ -145,7 +145,7 @@ test("a handover closes and refuses no connection, and the old proxy exits after
 test("a private port listens only on its own addresses, and keeps its connections when it is published", async () => {
   startProxy();
   const routes = [{ replicaset: "set", port, target: await database("a"), term: 1, safe: null }];
-  const config = { listen: ["0.0.0.0"], routes };
+  const config = { listen: ["0.0.0.0"], routes, key: null, hasQuorum: true };
   const atOther = async () => ask(await open({ port, host: "127.0.0.2" }));
   (await connectAgent()).send({ ...config, private: { ports: [port], listen: [HOST] } });
   const client = await vi.waitFor(lastingClient, LONG);
@@ -170,7 +170,7 @@ test("a failover during a handover reaches the successor", async () => {
     return pid;
   }, LONG);
   const routes = [{ replicaset: "set", port, target: await database("b"), term: 2, safe: null }];
-  send({ listen: [HOST], routes });
+  send({ listen: [HOST], routes, key: null, hasQuorum: true });
   await once(kept.resume(), "end");
   process.kill(successor, "SIGCONT");
   await once(socket, "close");

@@ -53,7 +53,7 @@ beforeEach(async () => {
 });
 afterEach(() => stack.disposeAsync());
 
-test("the takeover from a released version's script leaves a hold as it is", async () => {
+test("the watchdog does not end the pause of a primary's hold", async () => {
   await one.engine.fenceWrites();
   const { host, port } = splitAddress(one.self.address);
   const access = { login: TESTER, tls: null, renamed: {} };

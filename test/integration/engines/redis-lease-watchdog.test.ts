@@ -177,31 +177,25 @@ async function respondsTo(
   ).done;
 }
 
-test.each([{ version: "0.5.0" }, { version: "3.0.0", startTicks: "1" }])(
-  "a watchdog serves an agent of version $version that was running before it",
-  async (agent) => {
-    runWatchdog(redis.supervisor, redis.watchdogDirectory);
-    expect(await vi.waitFor(() => respondsTo(agent), LONG)).toBe(true);
-    expect(await respondsTo({ version: SOFTWARE_VERSION })).toBe(true);
-  },
-);
+test("a watchdog serves an agent of another version that was running before it", async () => {
+  runWatchdog(redis.supervisor, redis.watchdogDirectory);
+  expect(await vi.waitFor(() => respondsTo({ version: "3.0.0", startTicks: "1" }), LONG)).toBe(true);
+  expect(await respondsTo({ version: SOFTWARE_VERSION, startTicks: "1" })).toBe(true);
+});
 
-test.each([{ version: "0.5.0" }, { version: "3.0.0", startTicks: String(Number.MAX_SAFE_INTEGER) }])(
-  "a watchdog is replaced once its agent has changed to $version",
-  async (agent) => {
-    await vi.waitFor(promote, LONG);
-    const pid = redis.watchdogPid;
-    keepRenewingLease();
-    await vi.waitFor(async () => expect(await respondsTo(agent)).toBe(false), LONG);
-    await untilReplaced(pid);
-    await vi.waitFor(async () => {
-      // The driver ends the promotion if the watchdog's restart outlasts the lease.
-      if (!(await redis.engine.renewLease(lease())))
-        await redis.engine.promote({ ...AT_ONCE, lease: lease() });
-      await redis.write("a", "1");
-    }, LONG);
-  },
-);
+test("a watchdog is replaced once its agent has changed to another version", async () => {
+  const agent = { version: "3.0.0", startTicks: String(Number.MAX_SAFE_INTEGER) };
+  await vi.waitFor(promote, LONG);
+  const pid = redis.watchdogPid;
+  keepRenewingLease();
+  await vi.waitFor(async () => expect(await respondsTo(agent)).toBe(false), LONG);
+  await untilReplaced(pid);
+  await vi.waitFor(async () => {
+    // The driver ends the promotion if the watchdog's restart outlasts the lease.
+    if (!(await redis.engine.renewLease(lease()))) await redis.engine.promote({ ...AT_ONCE, lease: lease() });
+    await redis.write("a", "1");
+  }, LONG);
+});
 
 test("a primary keeps accepting writes while clients exceed maxclients", async () => {
   await promote();

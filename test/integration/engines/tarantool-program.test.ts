@@ -1,5 +1,6 @@
-import { readFile } from "node:fs/promises";
-import { join } from "node:path";
+import { execFileSync } from "node:child_process";
+import { writeFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
@@ -7,7 +8,7 @@ import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.t
 import type { TarantoolEngine } from "#agent/databases/engines/tarantool/driver.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
 import { CUSTOM_START, TarantoolHarness, type TestTarantool } from "./tarantool-fixture.ts";
 import {
@@ -106,15 +107,25 @@ describe("an application's process", () => {
   });
 });
 
-describe("a process that 0.5.0 has configured", () => {
+// No upgrade restarts a database. This needs the repository's history.
+describe.runIf(IS_EXTENDED)("a process that 0.5.0 has configured", () => {
+  const released = (name: string): string =>
+    execFileSync("git", ["show", `97e6f39b:agent/databases/engines/tarantool/${name}.lua`], {
+      cwd: import.meta.dirname,
+      encoding: "utf8",
+    });
   const FILES = `kept versions snapshots queue journal room promise succession logins clients sharding-report
     bucket-moves bucket-triggers sharding instance`.split(/\s+/);
 
   /** Restarts a database with the start script of 0.5.0, and makes its driver send that version's program. */
-  async function runAsReleased(database: TestTarantool, { dir }: ReleasedAgent): Promise<void> {
-    const sources = await Promise.all(FILES.map((name) => readFile(join(dir, `${name}.lua`), "utf8")));
+  async function runAsReleased(database: TestTarantool): Promise<void> {
+    const [sources, script] = [
+      FILES.map(released),
+      join(dirname(database.process.adminSocket), "released.lua"),
+    ];
+    await writeFile(script, released("init"));
     const console = new AdminConsole(new SystemClock(), database.process.adminSocket);
-    database.process.script = [join(dir, "init.lua")];
+    database.process.script = [script];
     await database.restart();
     database.engine = database.openSecondDriver({
       call: (name, request, timeoutMs) => console.run(sources.join(""), [name, request], timeoutMs),
@@ -130,13 +141,12 @@ describe("a process that 0.5.0 has configured", () => {
     return {fibers, #box.session.on_auth(), #box.space._schema:on_replace(), #box.space._space:before_replace()}`;
 
   test("keeps its fibers, triggers and lease under writes, and is fenced when that lease ends", async () => {
-    await using released = await ReleasedAgent.unpack("0.5.0");
     const set = [one, await harness.start()] as const;
     const specOf = (each: TestTarantool) => {
       const spec = memberSpec(each, set);
       return { ...spec, replicaSet: spec.replicaSet && { ...spec.replicaSet, promise: "safe" as const } };
     };
-    for (const each of set) await runAsReleased(each, released);
+    for (const each of set) await runAsReleased(each);
     for (const each of set) await each.engine.configure(specOf(each));
     const lease = { term: 1, untilMs: uptimeMs() + 4 * LONG_MS };
     await one.engine.promote({ after: null, timeoutMs: LONG_MS, lease });
@@ -167,10 +177,9 @@ describe("a process that 0.5.0 has configured", () => {
   });
 
   test("can be promoted although that version has used up its FFI types", async () => {
-    await using released = await ReleasedAgent.unpack("0.5.0");
     const replica = await harness.start();
     await formReplicaSet([one, replica]);
-    await runAsReleased(replica, released);
+    await runAsReleased(replica);
     await replica.engine.configure(memberSpec(replica, [one, replica]));
     await replica.process.evalAsAdmin("while pcall(require('ffi').typeof, 'struct {}') do end");
     await replica.reopen();

@@ -11,7 +11,13 @@ import {
 } from "./options.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 import { fenceOptions, isFenced } from "./read-only-fence.ts";
-import { ignoredLegacyOptions } from "./legacy/path-options.ts";
+
+const PATH_OPTIONS: readonly string[] = ["dir", "dbfilename"];
+
+/** Returns the file path options that a database has kept from when they could be set. They are not refused. */
+function keptPathOptions(desired: Options, former: Options): readonly string[] {
+  return PATH_OPTIONS.filter((name) => Object.hasOwn(desired, name) && Object.hasOwn(former, name));
+}
 
 /** Applies options, and rolls them back if Redis rejects one. */
 export async function setOptions(
@@ -20,7 +26,7 @@ export async function setOptions(
   appendOnlyFile: AppendOnlyFile,
 ): Promise<readonly string[]> {
   const state = await database.localState.read();
-  const paths = ignoredLegacyOptions(requested, state.former);
+  const paths = keptPathOptions(requested, state.former);
   const desired = Object.fromEntries(Object.entries(requested).filter(([name]) => !paths.includes(name)));
   const retained = Object.fromEntries(paths.map((name) => [name, state.former[name] ?? ""]));
   const names = Object.keys({ ...state.former, ...desired });
@@ -52,7 +58,7 @@ export async function setOptions(
 /** Throws `CfgRefused` for options that `setOptions` would fail on, without changing anything. */
 export async function validateOptions(database: RedisContext, requested: Options): Promise<void> {
   const { former } = await database.localState.read();
-  const paths = ignoredLegacyOptions(requested, former);
+  const paths = keptPathOptions(requested, former);
   const desired = Object.fromEntries(Object.entries(requested).filter(([name]) => !paths.includes(name)));
   const names = Object.keys({ ...former, ...desired });
   const { changes } = planOptions(desired, former, await optionsIgnoringFence(database, names));

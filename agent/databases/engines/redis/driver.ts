@@ -637,7 +637,6 @@ export class RedisEngine implements Engine {
 
   async #save(database: RedisContext): Promise<void> {
     if (!this.#files.isDirty) return;
-    await this.#watchdog.takeover;
     await saveConfig(database, this.#options.managesConfigFile);
     this.#watchdog.setFenceCommands(await scriptBlockingCommands(database.redis));
     this.#files.isDirty = false;

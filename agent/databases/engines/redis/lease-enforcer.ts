@@ -172,7 +172,7 @@ export class LeaseEnforcer {
   }
 
   /**
-   * Ends a pause that a released version's script may have left. A fenced primary stays paused: the agent may be saving
+   * Ends the pause of a Redis that is no longer a fenced primary. A fenced primary stays paused: the agent may be saving
    * its config, and then restores the options of a hold, which stop no write without the pause.
    */
   async unpause(): Promise<void> {
@@ -346,7 +346,7 @@ export class LeaseEnforcer {
     const nowMs = uptimeMs();
     if (this.#state !== state) return;
     if (!isPrimary || !isFenced) {
-      // The fence crossed a demotion, or an older agent has lifted it and knows nothing of the pause.
+      // The fence crossed a demotion.
       if (this.#canPause) await this.unpause();
       if (this.#state === state) this.#enter({ type: "idle" });
     } else if (nowMs >= state.disconnectAtMs) {

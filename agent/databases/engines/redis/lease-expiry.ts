@@ -15,7 +15,6 @@ import type { RedisStateFile } from "./local-state.ts";
 import { withExtraConnections } from "./raise-maxclients.ts";
 import type { RedisCommands } from "./typed-command-wrappers.ts";
 import { WATCHDOG_RETRY_MS } from "#agent/databases/engines/watchdog/messages.ts";
-import { stopLegacyWatchdogs } from "#agent/databases/engines/watchdog/legacy/watchdog-scripts.ts";
 import type { Call, RedisRequest, Target } from "./watchdog-messages.ts";
 
 /** A watchdog that misses this many renewals in a row is hung. Counted, because a timeout may be the agent's stall. */
@@ -31,8 +30,6 @@ export interface LeaseWatchdog extends AsyncDisposable {
   send(lease: Lease): Promise<void>;
   /** Whether Redis will stop accepting writes without the agent when this lease expires. */
   isArmed(redis: RedisCommands, lease: Lease): Promise<boolean>;
-  /** Resolves once no takeover from a released version's script is changing the fence. */
-  readonly takeover?: Promise<unknown> | null;
   /** Withdraws the lease of a Redis that needs no fence at its expiry. */
   release(): Promise<void>;
   /** Raises `maxclients` briefly. Returns false if this Redis has no watchdog. */
@@ -56,7 +53,6 @@ interface Options {
 export class LeaseExpiry implements LeaseWatchdog {
   isReady = false;
   warning: string | null = null;
-  takeover: Promise<unknown> | null = null;
   /** The operator's credentials as last read, so that no renewal waits for the disk. */
   access: Access = DEFAULT_ACCESS;
   readonly leaseFile: string;
@@ -80,7 +76,6 @@ export class LeaseExpiry implements LeaseWatchdog {
       },
       onResponse: ({ isReady, warning = this.warning }) => {
         [this.isReady, this.warning, this.#missed] = [isReady, warning, 0];
-        if (isReady) this.takeover ??= this.#takeOver().catch(() => (this.takeover = null));
       },
       onClose: () => (this.isReady = false),
     });
@@ -118,7 +113,6 @@ export class LeaseExpiry implements LeaseWatchdog {
     // The first attempt with a raised limit may join a connection that Redis has already refused.
     const isReady =
       (await confirm()) || (await withExtraConnections(redis, async () => (await confirm()) || confirm()));
-    await this.takeover;
     return isReady && this.#standing.type === "renew" && uptimeMs() < untilMs;
   }
 
@@ -139,15 +133,8 @@ export class LeaseExpiry implements LeaseWatchdog {
   }
 
   /** Leaves the watchdog running, with the last lease. */
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.takeover;
-    await this.#link[Symbol.asyncDispose]();
-  }
-
-  /** Stops a released version's script, now that the watchdog can fence Redis. The script may have paused writes. */
-  async #takeOver(): Promise<void> {
-    if (await stopLegacyWatchdogs(this.#deps.supervisor, this.#options.directory))
-      await this.#call({ type: "unpause" });
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#link[Symbol.asyncDispose]();
   }
 
   /** Returns the response's `isReady`, or undefined if none arrives in time. Never rejects. */

@@ -107,10 +107,6 @@ export class RedisLeases implements LeaseHandler<"redis">, LeaseEnforcement {
     if (wasAlone && (grantors ?? 0) > 0) await enforcer?.confirm().catch(() => {});
   }
 
-  dismissGuards(): void {
-    for (const { enforcer } of this.#enforcers.values()) enforcer.guard.dismiss();
-  }
-
   async #enforcerOf(leaseFile: string): Promise<LeaseEnforcer | undefined> {
     const known = this.#enforcers.get(leaseFile);
     await known?.loaded;
@@ -148,7 +144,7 @@ export class RedisLeases implements LeaseHandler<"redis">, LeaseEnforcement {
   }
 }
 
-/** Continues with the lease that the previous watchdog recorded, which may have been a released version's script. */
+/** Continues with the lease that the previous watchdog recorded. */
 async function loadExpiry(enforcer: LeaseEnforcer, leaseFile: string): Promise<void> {
   const untilMs = Number(
     await Promise.race([readFile(leaseFile, "utf8").catch(() => {}), sleep(ENGINE_FENCE_MS)]),

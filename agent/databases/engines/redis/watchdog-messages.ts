@@ -32,7 +32,7 @@ export interface Target extends Omit<Access, "renamed"> {
 /** Each is a method of `LeaseEnforcer`. */
 export type Call =
   | { readonly type: "renew"; readonly untilMs: number }
-  | { readonly type: "watch" | "confirm" | "release" | "unpause" | "raiseClientLimit" };
+  | { readonly type: "watch" | "confirm" | "release" | "raiseClientLimit" };
 
 export type RedisRequest = Call & {
   /** Identifies the database, and keeps its lease's expiry for the next watchdog. */

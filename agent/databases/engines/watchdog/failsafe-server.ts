@@ -58,7 +58,7 @@ export class FailsafeServer {
   resumableOf(node: string): DelegateRequest | null {
     const { request, renewer } = this.#replicas.get(node) ?? {};
     const delegation = renewer?.resumable;
-    if (request?.mayResume !== true || !delegation) return null;
+    if (request === undefined || !delegation) return null;
     const { type, recipient, pid, network, mayResume } = request;
     return { type, node, delegation, recipient, pid, network, mayResume };
   }

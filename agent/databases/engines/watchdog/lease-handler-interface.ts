@@ -29,6 +29,4 @@ export interface LeaseEnforcement {
   close(): void;
   /** Returns how long every database is safe without a watchdog. */
   safeForMs(): Promise<number>;
-  /** Ends the helper processes that a watchdog of an older version may not know. */
-  dismissGuards(): void;
 }

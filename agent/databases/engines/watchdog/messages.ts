@@ -35,8 +35,8 @@ export interface DelegateRequest {
   /** The database's process, or null if the agent does not run it. */
   readonly pid: number | null;
   readonly network: WatchdogNetwork;
-  /** Whether a restarted watchdog may resume the delegation. Agents before 0.6.0 assume that it does not. */
-  readonly mayResume?: true;
+  /** The watchdog of 0.6.0 resumes a delegation after its restart only if this is set. */
+  readonly mayResume: true;
 }
 
 /** @typeParam Own The requests that a driver sends to its own `LeaseHandler`. */
@@ -49,8 +49,8 @@ export type WatchdogRequest<Own = never> = Request<Own> & {
   readonly id: number;
   /** The agent's version. */
   readonly version: string;
-  /** When the agent's process started, in clock ticks since boot. Absent before 0.6.0. */
-  readonly startTicks?: string | undefined;
+  /** When the agent's process started, in clock ticks since boot. */
+  readonly startTicks: string | undefined;
 };
 
 export interface WatchdogResponse {
@@ -58,9 +58,9 @@ export interface WatchdogResponse {
   readonly id: number;
   /** Whether the call succeeded and the watchdog has a connection on which to fence the database. */
   readonly isReady: boolean;
-  /** The response to `delegate`. Absent from a watchdog before 0.5.0, which grants no leases. */
+  /** The response to `delegate`. */
   readonly leases?: FailsafeLeases;
-  /** The response to a `delegate` with `mayResume` that has not taken effect yet, as on a slow disk. */
+  /** The response to a `delegate` that has not taken effect yet, as on a slow disk. */
   readonly isPending?: true;
   /** Why the database's fence depends on the watchdog. */
   readonly warning?: string | null;

@@ -12,7 +12,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createLeaseHandlers, type HandlerRequest } from "#agent/databases/engines/lease-handlers.ts";
 import { identify } from "#agent/host/supervision/process-identity.ts";
 import { LEASE_NICENESS, prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
-import { isOlder } from "#shared/lib/compare-versions.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
@@ -53,7 +52,6 @@ const delegations = new StoredEntries<DelegateRequest>({ log }, DELEGATIONS_FILE
 const { handlers, call } = createLeaseHandlers(logger);
 const enforcements = Object.values(handlers).flatMap(({ enforcement }) => enforcement ?? []);
 const resumed = Promise.withResolvers<void>();
-let firstAgentVersion: string | undefined;
 
 function ignore(): void {}
 
@@ -104,7 +102,6 @@ async function respond(
     return { isReady: true };
   }
   if (request.type !== "delegate") return call(request);
-  if (request.mayResume !== true) return delegate(request, send);
   // Without a response, the agent would kill a watchdog that only waits for the disk.
   return Promise.race([delegate(request, send).catch(() => PENDING), sleep(ENGINE_FENCE_MS / 2, PENDING)]);
 }
@@ -112,11 +109,7 @@ async function respond(
 async function handle(line: string, send: Send): Promise<void> {
   const request = JSON.parse(line) as WatchdogRequest<HandlerRequest>;
   const response = await respond(request, send);
-  if (isOutdated(request) && (await canRestart())) {
-    // An older watchdog may know nothing of the guards, which would then fence their primaries.
-    if (isOlder(request.version, SOFTWARE_VERSION)) for (const one of enforcements) one.dismissGuards();
-    process.exit(0);
-  }
+  if (isOutdated(request) && (await canRestart())) process.exit(0);
   send({ ...response, id: request.id });
 }
 
@@ -125,10 +118,7 @@ async function handle(line: string, send: Send): Promise<void> {
  * that was there first proves no such thing: exiting for it would repeat until the primaries' leases have expired.
  */
 function isOutdated({ version, startTicks }: WatchdogRequest<HandlerRequest>): boolean {
-  firstAgentVersion ??= version;
-  if (version === SOFTWARE_VERSION) return false;
-  if (startTicks === undefined) return version !== firstAgentVersion;
-  return Number(startTicks) > Number(identify(process.pid)?.startTicks);
+  return version !== SOFTWARE_VERSION && Number(startTicks) > Number(identify(process.pid)?.startTicks);
 }
 
 function serve(socket: Socket): void {

@@ -2,7 +2,7 @@ import type { DataPosition, ReportedReplica } from "#shared/databases/engines/lo
 import type { ReportOf } from "#shared/model/engine-status.ts";
 import { OFFSET_COMPARATOR, shareHistory } from "#shared/model/replication-positions.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { estimate } from "./legacy/estimate-position.ts";
+import { estimate } from "./position-without-term.ts";
 import { allowsPartialSync, PING_BYTES, SELECT_BYTES, UNWRITTEN_BYTES } from "./replication-stream.ts";
 
 type Report = ReportOf<"redis">;
@@ -15,8 +15,8 @@ export function withPositions<R extends ReportedReplica<Report>>(
   primary: Primary,
 ): (R & DataPosition)[] {
   const all = replicas.map((one) => ({ ...one, ...positionOf(one.report) }));
-  const isLegacy = all.some(({ report }) => report.epoch === undefined);
-  return all.map((one) => ({ ...one, ...(isLegacy ? estimate : refine)(one, all, primary) }));
+  const lacksTerm = all.some(({ report }) => report.epoch === undefined);
+  return all.map((one) => ({ ...one, ...(lacksTerm ? estimate : refine)(one, all, primary) }));
 }
 
 /** Redis counts no offset after a restart, until a replica connects. */

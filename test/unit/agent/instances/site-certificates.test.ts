@@ -1,6 +1,6 @@
 import { mkdir, mkdtempDisposable, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 
 import { expect, test } from "vitest";
 
@@ -47,11 +47,8 @@ test("an unusable certificate affects only its own name, which keeps the one tha
   // A site that changes to ACME has no new certificate yet.
   expect(await running.of(SITES.map((one) => ({ ...one, https: { host: one.https.host } })))).toEqual(all);
 
-  // The second file is where 0.5.0 has it.
-  const files = { "a.test": `host/${certificateFileOf("a.test")}`, "b.test": "https/b.pem" };
-  for (const [name, file] of Object.entries(files)) {
-    await mkdir(dirname(join(directory.path, file)));
-    await writeFile(join(directory.path, file), all.get(name)?.pem ?? "");
-  }
+  await mkdir(join(directory.path, "host"));
+  for (const [name, { pem }] of all)
+    await writeFile(join(directory.path, "host", certificateFileOf(name)), pem);
   expect([await loader().of(SITES), await loader(() => null).of(SITES)]).toEqual([all, all]);
 });

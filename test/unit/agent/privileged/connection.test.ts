@@ -87,10 +87,6 @@ test("a helper exits when its agent disconnects", async () => {
   await expect(Promise.all(exits)).resolves.toHaveLength(1);
 });
 
-test("an agent before 0.5.0 reads its response until the connection ends", async () => {
-  expect(await text(rootHelpers().sendRaw(`${JSON.stringify(STATUS)}\n`))).toBe('{"pid":1}\n');
-});
-
 test("refuses an overlong request", async () => {
   expect(await text(rootHelpers().sendRaw("x".repeat(256 * 1024 + 1)))).toContain("too long");
 });

@@ -4,7 +4,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
-import { nextToIsolate } from "#shared/databases/legacy/process-isolation.ts";
+import { nextToIsolate } from "#shared/databases/isolation-order.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 
 const CHECK_INTERVAL_MS = 2000;
@@ -28,10 +28,10 @@ interface Deps {
 }
 
 /**
- * Databases started by agents before 0.3.0 run as the agent's user and can read its files. This restarts them in
- * isolation, one set member at a time. A database without replicas runs until the operator stops it.
+ * A database that was started without the root helper runs as the agent's user and can read its files. This restarts
+ * such replicas in isolation, one at a time. A database without replicas runs until the operator stops it.
  */
-export class LegacyIsolator implements AsyncDisposable {
+export class IsolationRestarter implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #uuid: string;
   readonly #loop: Loop;

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import type { EngineStatus } from "#shared/model/engine-status.ts";
-import { nextToIsolate } from "#shared/databases/legacy/process-isolation.ts";
+import { nextToIsolate } from "#shared/databases/isolation-order.ts";
 
 const status = (uuid: string, { beside = true, writes = false, at = 5, isUp = true } = {}): EngineStatus => ({
   uuid,

@@ -14,7 +14,7 @@ const CONFIRMATION_OVERHEAD_MAX = 8;
 /** Margin for commands that are in a data file but were not replicated. */
 const UNSENT_BYTES = 100;
 
-/** Estimates the position of Redis data for which an agent before version 0.4.0 recorded no term. */
+/** Estimates the position of Redis data whose directory records no term, as those from before version 0.4.0. */
 export function estimate(
   one: Positioned,
   all: readonly Positioned[],
