@@ -14,7 +14,7 @@ import {
   type RecoveryCandidate,
 } from "#shared/scaling-groups/auto-recovery.ts";
 import { actionIdOf, nodeSubject, orderJobSpec } from "#shared/scaling-groups/action-job-specs.ts";
-import { evaluateNodes, type HasRequests, type ProbeBackend } from "#shared/scaling-groups/node-status.ts";
+import { evaluateNodes, type HasRequests } from "#shared/scaling-groups/node-status.ts";
 import { prepareJob } from "#shared/planner/job-planner.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { SCALING_GROUP_NODES_MAX } from "#shared/registry/limits.ts";
@@ -44,7 +44,6 @@ interface Deps {
   readonly clock: Pick<Clock, "now">;
   readonly log: Log;
   readonly placing?: PlacementLock;
-  readonly probe?: ProbeBackend;
   readonly hasRequests?: HasRequests;
 }
 
@@ -115,13 +114,12 @@ export class ScalingGroupController implements Controller {
     const { membership, clock } = this.#deps;
     const clusterView = { registry: state, membership };
     const live = new Set(liveJobs(state).map(actionIdOf));
-    const { probe } = this.#deps;
     const hasRequests: HasRequests = (cluster, node) => {
       const isBusy = this.#deps.hasRequests?.(cluster, node) === true;
       if (isBusy) this.#runAgain?.(DRAIN_INTERVAL_MS);
       return isBusy;
     };
-    const all = evaluateNodes(clusterView, this.#seen, { nowMs, live, probe, hasRequests });
+    const all = evaluateNodes(clusterView, this.#seen, { nowMs, live, hasRequests });
     const clusters = [...state.scalingGroups.values()];
     const mayPlace = this.#placementLock.isFree(this);
     this.#hasPendingTimeout =

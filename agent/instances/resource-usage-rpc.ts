@@ -4,7 +4,6 @@ import { defineRpc } from "#agent/lib/rpc.ts";
 import type { HostUsage, Usages } from "#agent/ports/instances.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { Usage } from "#shared/contract/instances.ts";
-import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import type { NamedUsage } from "./usage-sampling.ts";
@@ -43,8 +42,8 @@ export class MeshUsage implements Usages {
           ? USAGE.parseResponse(this.#localUsage(uuid), host)
           : await USAGE.call(transport, host, { uuid }, { timeoutMs: REQUEST_TIMEOUT_MS });
       return new Map(all.map((one) => [one.uuid, one.usage]));
-    } catch (error) {
-      return isKind(error, "peer_refused") ? "older" : "silent";
+    } catch {
+      return "silent";
     }
   }
 

@@ -26,10 +26,7 @@ export interface EngineOptionsError {
 
 /** Validates options against the databases on a host, without changing anything. */
 export interface EngineOptionsValidator {
-  /**
-   * Returns validation errors from the host's responsive databases. Rejects if the host is unresponsive or its agent is
-   * too old.
-   */
+  /** Returns validation errors from the host's responsive databases. Rejects if the host is unresponsive. */
   validate(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineOptionsError[]>;
 }
 

@@ -5,7 +5,7 @@ import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registr
 import type { EncryptedValue } from "#shared/registry/queries/site-certificates.ts";
 
 export interface LoginsStatus {
-  /** Whether database logins are stored encrypted. False while any agent is too old to support that. */
+  /** Whether database logins are stored encrypted. */
   readonly encrypted: boolean;
   /** Why some database logins cannot be decrypted on this host, or null if all can. */
   readonly reason: string | null;

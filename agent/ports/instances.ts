@@ -82,8 +82,8 @@ export interface InstanceUsage {
   readonly sent?: number;
 }
 
-/** A host's resource usage by instance uuid. `older` means that its agent does not support the query. */
-export type HostUsage = ReadonlyMap<string, Usage> | "older" | "silent";
+/** A host's resource usage by instance uuid. `silent` means that its agent did not respond. */
+export type HostUsage = ReadonlyMap<string, Usage> | "silent";
 
 /** Queries the resource usage of instances on any host. */
 export interface Usages {

@@ -32,7 +32,7 @@ export type WorkloadLogQuery = {
   readonly uuid: string;
   readonly lines: number;
   readonly cursor: string;
-  /** Without a cursor, selects all output instead of the last `lines`. An agent before 0.6.0 ignores this. */
+  /** Without a cursor, selects all output instead of the last `lines`. */
   readonly fromStart?: true;
   /** Selects the copy that the host has kept of a running instance's output, if there is one. */
   readonly prefersKept?: true;

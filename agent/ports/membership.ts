@@ -34,7 +34,7 @@ export interface HostReport {
   readonly takenPorts?: readonly number[];
   /** Replica set ports that are unavailable to applications on the host. */
   readonly closedPorts?: readonly ClosedPort[];
-  /** Issues that the host has detected on itself. Absent if its agent is too old to report them. */
+  /** Issues that the host has detected on itself. */
   readonly troubles?: readonly HostIssue[];
   readonly settings?: SettingsReport;
   readonly backupStore?: BackupStoreReport;

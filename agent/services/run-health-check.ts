@@ -7,7 +7,7 @@ import type { Check } from "./checks/check-interface.ts";
 import { httpCheck } from "./checks/http.ts";
 import { tcpCheck, type TcpTarget } from "./checks/tcp.ts";
 
-export const FAILURE_CHARS_MAX = 200;
+const FAILURE_CHARS_MAX = 200;
 
 /** Checks a port of this host once. Returns why that fails, or null. Never rejects. */
 export function runHealthCheck(

@@ -41,7 +41,6 @@ import type { RegistryNodeDeps } from "#agent/cluster/registry/dependency-interf
 import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-defaults.ts";
 import { RegistryNode } from "#agent/cluster/registry/registry-node.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
-import { backendProbes } from "#agent/services/legacy/backend-probes.ts";
 import { sizesOf, type OwnMemberFacts } from "#shared/cluster/bootstrap/member-record-updates.ts";
 import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
@@ -129,7 +128,6 @@ export function buildMemberComponents(
             clock,
             log,
             placing,
-            probe: backendProbes({ transport, registry, clock }),
             hasRequests: (group, node) => openRequests.hasRequests(group, node),
           }),
       ),

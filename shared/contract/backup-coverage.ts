@@ -11,7 +11,7 @@ const NewestBackup = Type.Object({
   bytes: Type.Integer(),
   /** Whether the backup key vouches for the backup. Absent without a key. */
   authenticated: Type.Optional(Type.Boolean()),
-  /** Null if the agent that has found the backup is too old to say. */
+  /** Null if the host that has found the backup has not reported its store yet. */
   place: Nullable(BackupPlace),
   /** A host that can read the backup. If the place is `host`, no other has it. */
   found_at: Type.String(),

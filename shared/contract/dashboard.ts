@@ -122,7 +122,7 @@ export const GroupMetrics = Type.Object({
   /** The totals of the whole period. */
   requests: Type.Integer(),
   errors: Type.Integer(),
-  /** The hosts that are missing from the sums, because they did not respond or their agents are older than 0.6. */
+  /** The hosts that are missing from the sums, because they did not respond. */
   not_reached: Type.Array(Type.String()),
 });
 export type GroupMetrics = Static<typeof GroupMetrics>;

@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { Loss } from "#shared/model/data-loss-warning.ts";
 
-/** Prefix that makes any write, in any dialect, a dry run. Not a header, which older agents would ignore. */
+/** Prefix that makes any write, in any dialect, a dry run. */
 export const DRY_RUN_PATH = "/muster/v1/dry-run";
 
 /** Request header with a dry run's `digest`. The request is refused if it would now lose something else. */

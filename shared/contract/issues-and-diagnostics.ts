@@ -45,7 +45,7 @@ export type HostRow = Static<typeof HostRow>;
 /** GET overview: the issues, and all hosts in order of uid. */
 export const Overview = Type.Object({
   ...IssueList.properties,
-  /** The advisory issues. They are not in `issues`, for which an older `muster status --check` would fail. */
+  /** The advisory issues, which are not in `issues`. */
   advice: Type.Optional(Type.Array(OneIssue)),
   hosts: Type.Array(HostRow),
   /** Set while sharding is on. Clients otherwise skip its status, for which the agent must load the orchestrator API. */
@@ -94,7 +94,7 @@ export const RecentEvents = Type.Object({
       /** Set if the record is a node, replica set or topology version that changed only as part of a managed database. */
       database: Type.Optional(Type.Object({ name: Type.String(), op: Type.String() })),
       /** What happened, in words; null for a change that only concerns storage. Since 0.6.0. */
-      text: Type.Optional(Nullable(Type.String())),
+      text: Nullable(Type.String()),
     }),
   ),
 });

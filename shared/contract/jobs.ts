@@ -10,8 +10,8 @@ const SummaryFields = {
   status: JobStatus,
   /** Names of the job's operations. */
   summary: Type.Array(Type.String()),
-  /** What the job does, in plain words that may change between versions. Older agents omit this field. */
-  title: Type.Optional(Type.String()),
+  /** What the job does, in plain words that may change between versions. */
+  title: Type.String(),
   by: Type.String(),
   received_at_ms: Type.Integer(),
   started_at_ms: Nullable(Type.Integer()),

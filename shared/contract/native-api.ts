@@ -67,8 +67,8 @@ export const Member = Type.Object({
   rack_id: Nullable(Type.String()),
   software_version: Type.String(),
   added_at_ms: Type.Integer(),
-  /** Name of the member's node group, or null. 0.1.0 omits this field. */
-  group: Type.Optional(Nullable(Type.String())),
+  /** Name of the member's node group, or null. */
+  group: Nullable(Type.String()),
   cores: Nullable(Type.Integer()),
   total_memory: Nullable(Type.Number()),
   /** ETag of the member's registry record, for If-Match. Does not cover liveness or capacity. */
@@ -136,12 +136,12 @@ export const Cluster = Type.Object({
     failed_after_ms: Type.Integer(),
     /** Who may join while a member is failed: only its replacement (`replace`) or any host (`open`). */
     repair_policy: RepairPolicy,
-    /** Whether a replica is promoted automatically when its primary is lost. 0.1.0 omits this field. */
-    automatic_failover: Type.Optional(Type.Boolean()),
-    /** How long a host must be failed before its database replicas are recreated elsewhere. Omitted before 0.3.0. */
-    copy_after_ms: Type.Optional(Type.Integer()),
-    /** The disk templates that new instances may use. Omitted before 0.4.0. */
-    disk_templates: Type.Optional(Type.Array(Type.String())),
+    /** Whether a replica is promoted automatically when its primary is lost. */
+    automatic_failover: Type.Boolean(),
+    /** How long a host must be failed before its database replicas are recreated elsewhere. */
+    copy_after_ms: Type.Integer(),
+    /** The disk templates that new instances may use. */
+    disk_templates: Type.Array(Type.String()),
   }),
 });
 export type Cluster = Static<typeof Cluster>;
@@ -254,25 +254,23 @@ export const AgentStatus = Type.Object({
       members: Type.Integer(),
       /** Names of the hosts that the cluster counts as failed. */
       failed: Texts,
-      /** The cluster's active rules level (docs/guides/UPGRADES.md). 0.1.0 supports only level 1 and omits this field. */
-      level: Type.Optional(Type.Integer()),
+      /** The cluster's active rules level (docs/guides/UPGRADES.md). */
+      level: Type.Integer(),
       /** The next rules level that this agent supports, and the hosts to upgrade first; null if there is none. */
-      next_level: Type.Optional(Nullable(Type.Object({ level: Type.Integer(), held_back_by: Texts }))),
-      /** Another live incarnation of this cluster (split brain) and one of its hosts, or null. Absent in 0.1.0. */
-      split: Type.Optional(Nullable(Type.Object({ incarnation: Type.Integer(), host: Type.String() }))),
-      /** Hosts with clock skew as this agent measures it, itself included; positive is ahead. Absent in 0.2.0. */
-      clocks: Type.Optional(Type.Array(Type.Object({ host: Type.String(), offset_ms: Type.Number() }))),
-      /** Encryption status of database logins. 0.1.0 omits this field. */
-      logins: Type.Optional(
-        Type.Object({
-          /** Whether logins are stored encrypted; false while any host runs 0.1.0. */
-          encrypted: Type.Boolean(),
-          /** Why this agent cannot decrypt some logins; null if it can decrypt all. */
-          reason: Nullable(Type.String()),
-          /** Nodes whose logins cannot be decrypted, as `HOSTNAME:NAME`. */
-          unreadable: Texts,
-        }),
-      ),
+      next_level: Nullable(Type.Object({ level: Type.Integer(), held_back_by: Texts })),
+      /** Another live incarnation of this cluster (split brain) and one of its hosts, or null. */
+      split: Nullable(Type.Object({ incarnation: Type.Integer(), host: Type.String() })),
+      /** Hosts with clock skew as this agent measures it, itself included; positive is ahead. */
+      clocks: Type.Array(Type.Object({ host: Type.String(), offset_ms: Type.Number() })),
+      /** Encryption status of database logins. */
+      logins: Type.Object({
+        /** Whether logins are stored encrypted. */
+        encrypted: Type.Boolean(),
+        /** Why this agent cannot decrypt some logins; null if it can decrypt all. */
+        reason: Nullable(Type.String()),
+        /** Nodes whose logins cannot be decrypted, as `HOSTNAME:NAME`. */
+        unreadable: Texts,
+      }),
     }),
   ),
   registry: Type.Object({
@@ -293,18 +291,16 @@ export const AgentStatus = Type.Object({
     missing: Texts,
     /** Why this agent stopped applying log entries, and the remedy; null if it is healthy. */
     halted: Nullable(Type.String()),
-    /** Set when this agent rejects writes for lack of disk space. Omitted before 0.2.0. */
-    disk_full: Type.Optional(Nullable(Type.String())),
+    /** Set when this agent rejects writes for lack of disk space. */
+    disk_full: Nullable(Type.String()),
   }),
-  /** Status of this agent's registry backups. 0.1.0 omits this field. */
-  backups: Type.Optional(
-    Type.Object({
-      /** When a valid backup last matched the agent's whole state; null if there is none. */
-      last_success_ms: Nullable(Type.Integer()),
-      /** Why the last backup failed, and the remedy; null if it succeeded. */
-      failure: Nullable(Type.String()),
-    }),
-  ),
+  /** Status of this agent's registry backups. */
+  backups: Type.Object({
+    /** When a valid backup last matched the agent's whole state; null if there is none. */
+    last_success_ms: Nullable(Type.Integer()),
+    /** Why the last backup failed, and the remedy; null if it succeeded. */
+    failure: Nullable(Type.String()),
+  }),
 });
 export type AgentStatus = Static<typeof AgentStatus>;
 

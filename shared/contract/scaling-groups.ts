@@ -86,7 +86,7 @@ export const ScalingGroupDetail = Type.Object({
   health_check: Type.Optional(Nullable(Text)),
   /** Whether the group asks for its instances to be fenced. */
   exclusive: Type.Optional(Type.Boolean()),
-  /** These two are absent for a group that Senlin's actions manage, and before 0.6.0. */
+  /** These two are absent for a group that Senlin's actions manage. */
   restart: Type.Optional(RestartPolicy),
   auto_replace: Type.Optional(Type.Boolean()),
   /** The first host name under which the load balancers serve the group on port 443. */
@@ -94,21 +94,19 @@ export const ScalingGroupDetail = Type.Object({
   /** `HOST:PORT` of the group's load balancers. */
   addresses: Type.Array(Text),
   /** The sizes of all instances together. Since 0.6, like `rollout`. */
-  memory_mb: Type.Optional(Type.Integer()),
-  vcpus: Type.Optional(Type.Number()),
+  memory_mb: Type.Integer(),
+  vcpus: Type.Number(),
   /** Null unless instances are being replaced or restarted. */
-  rollout: Type.Optional(
-    Nullable(
-      Type.Object({
-        /** The instances of the desired release that are ready, those that are not yet, and those of other releases. */
-        ready: Type.Integer(),
-        starting: Type.Integer(),
-        outdated: Type.Integer(),
-        is_restart: Type.Boolean(),
-        /** Why the group is returning to its former release; null if it is not. */
-        failure: Nullable(Text),
-      }),
-    ),
+  rollout: Nullable(
+    Type.Object({
+      /** The instances of the desired release that are ready, those that are not yet, and those of other releases. */
+      ready: Type.Integer(),
+      starting: Type.Integer(),
+      outdated: Type.Integer(),
+      is_restart: Type.Boolean(),
+      /** Why the group is returning to its former release; null if it is not. */
+      failure: Nullable(Text),
+    }),
   ),
   instances: Type.Array(
     Type.Object({
@@ -121,7 +119,7 @@ export const ScalingGroupDetail = Type.Object({
       image: Nullable(Text),
       /** `HOST:PORT` where the instance accepts connections. */
       address: Nullable(Text),
-      /** The instance's own name and status. Absent if it does not exist, and before 0.5. */
+      /** The instance's own name and status. Absent if it does not exist. */
       observed: Type.Optional(
         Type.Pick(InstanceDetail, ["name", "status", "state", "is_failing", "is_waiting", "problem"]),
       ),

@@ -4,8 +4,7 @@ import type { InstanceDetail } from "./workloads.ts";
 
 // The statuses that the CLI and the dashboard show. The API's own values are Ganeti's and Senlin's, and scripts rely on them.
 
-type InstanceFacts = Pick<InstanceDetail, "status" | "state" | "is_failing" | "is_waiting" | "health"> &
-  Partial<Pick<InstanceDetail, "problem">>;
+type InstanceFacts = Pick<InstanceDetail, "status" | "state" | "is_failing" | "is_waiting" | "health">;
 
 interface ShownStatus {
   readonly word: string;
@@ -41,15 +40,12 @@ export function severityWord({ severity, advisory }: Issue): Issue["severity"] |
 }
 
 export function instanceStatusWord(instance: InstanceFacts): string {
-  const { status, state, is_failing: isFailing, health = "", problem } = instance;
+  const { status, state, is_failing: isFailing, health = "" } = instance;
   if (instance.is_waiting) return "waiting";
   if (status !== "running" && status !== "ERROR_down") return INSTANCE_WORDS[status] ?? status;
   if (isFailing) return "failed";
   if (status === "running") return state === "up" ? (HEALTH_WORDS[health] ?? "running") : "stopping";
-  if (isFailing === false) return "starting";
-  // An agent before 0.5 reveals a failure only as `problem`, which its lists lack.
-  if (problem === undefined) return "not running";
-  return problem === null ? "starting" : "failed";
+  return "starting";
 }
 
 export function shownGroupStatus(

@@ -18,7 +18,7 @@ export const InstanceSummary = Type.Object({
   /** `running`, or a state with the prefix `ADMIN_`, `USER_` or `ERROR_`. */
   status: Text,
   /** Whether the instance has crashed or cannot start, also during the short runs of a crash loop. Since 0.5. */
-  is_failing: Type.Optional(Type.Boolean()),
+  is_failing: Type.Boolean(),
   /** Present while a recovered cluster does not start the instance; `problem` says why. Since 0.6. */
   is_waiting: Type.Optional(Type.Literal(true)),
   /** The result of its health check, if any: `starting`, `passing` or `failing`. Since 0.5. */

@@ -53,7 +53,7 @@ export interface DoctorMeasurements {
     readonly responds: boolean;
     readonly rttMs: number | null;
     readonly there: readonly PortProbe[];
-    /** The other host's port probes of this host. Null if it is unresponsive or its agent is too old. */
+    /** The other host's port probes of this host. Null if it is unresponsive. */
     readonly back: readonly PortProbe[] | null;
   }[];
 }

@@ -27,7 +27,7 @@ const DAY_MS = 86_400_000;
 const FREE_SHARE = { low: 0.1, enough: 0.12 };
 /** A disk is full below both limits, since a file system may leave its last blocks unused. */
 const FULL_BELOW = { share: 0.01, bytes: 16 * 2 ** 20 };
-/** The `why` of a `disk_filling` issue whose disk is full. Older agents show such a disk as almost full. */
+/** The `why` of a `disk_filling` issue whose disk is full. */
 export const FULL = "full";
 /** The `of` of a `backup_failed` issue that is about the backup store. */
 export const IN_STORE = "store";

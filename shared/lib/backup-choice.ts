@@ -7,7 +7,7 @@ export type BackupOwner = (typeof BACKUP_OWNERS)[number];
 
 export type Findings = Pick<ListedBackup, "authenticated" | "problem">;
 
-/** What a listing says about a backup. Agents before 0.6 report only the id. */
+/** What a listing says about a backup. */
 export interface ListedBackup {
   readonly id: string;
   readonly owner?: BackupOwner;

@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 export const BALANCER_PROBLEMS_MAX = 16;
 export const BALANCER_FAILURE_CHARS_MAX = 300;
 
-/** What a host's load balancer does at present. Absent before 0.6.0, and if there is nothing to report. */
+/** What a host's load balancer does at present. Absent if there is nothing to report. */
 export const BalancerReport = Type.Object({
   /** The thumbprint of the ACME account whose challenges the host serves on port 80. */
   thumbprint: Type.Optional(Type.String({ maxLength: 64 })),

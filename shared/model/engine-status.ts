@@ -36,7 +36,7 @@ export const DataEpoch = Type.Object({
   isSource: Type.Optional(Type.Boolean()),
 });
 
-/** An engine's version. Redis and Valkey number theirs separately; agents before 0.5.0 name no product. */
+/** An engine's version. Redis and Valkey number theirs separately; old backups name no product. */
 export const EngineRelease = Type.Object({
   version: Text,
   product: Type.Optional(Type.Enum(["redis", "valkey", "tarantool", "postgres"])),
@@ -220,7 +220,7 @@ export const EngineStatus = Type.Object({
   installed: Type.Optional(Text),
   /**
    * Set if the database runs as the agent's user but could be isolated. See
-   * agent/databases/legacy/process-isolation.ts.
+   * agent/databases/isolation-restarter.ts.
    */
   beside: Type.Optional(Type.Literal(true)),
   /** Copies of the database's data from before it was reinitialized, newest last. Absent if there are none. */

@@ -51,7 +51,7 @@ export const StoredBackup = Type.Object({
 });
 export type StoredBackup = Readonly<Static<typeof StoredBackup>>;
 
-/** The fields of an API listing that say whether a backup can be relied on. Agents before 0.6 omit them. */
+/** The fields of an API listing that say whether a backup can be relied on. */
 export const BackupStanding = { owner: Type.Optional(Type.Enum(BACKUP_OWNERS)), ...BackupFindings };
 
 /** Older ancestors are forgotten; their backups then count as another incarnation's. */

@@ -60,7 +60,7 @@ export function healthCheckOf(
   if (cluster === undefined) return null;
   const { health = null, stable, https } = cluster.desiredState ?? {};
   const { balancing } = effectivePolicies(state, cluster);
-  // An outdated instance may not pass the new release's check. Agents of 0.5.0 then only connect to it.
+  // An outdated instance may not pass the new release's check.
   const isOutdated = hasMixedChecks(cluster) && node.profile !== cluster.profile;
   const own = !isOutdated ? health : stable?.profile === node.profile ? stable.health : null;
   if (own !== null && typeof own !== "string") return checkOf(own, balancing, https);
@@ -78,7 +78,7 @@ function checkOf(spec: HealthMap, balancing: BalancerSettings | null, https: Htt
   return { ...monitor, id, isContinuous: true, spec };
 }
 
-/** Agents of 0.5.0 compute the same ID, and know no site. */
+/** Hosts and the leader compare this ID, so all their versions must compute it alike. */
 const idOf = ({ http, isTls }: HealthMonitor): number =>
   fnv1a52(canonicalJson([http && pickFields(http, ["method", "path", "codes"]), isTls]));
 

@@ -1,6 +1,5 @@
 import { isRebooting, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
-import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS, REBOOT_MS_MAX } from "#shared/lib/limits.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { isAwaitedBy, isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
@@ -33,24 +32,16 @@ const ABANDONED_MS = 30_000;
 /** How long after its host's reboot an instance is left alone to start. */
 const AFTER_REBOOT_MS = 60_000;
 
-/** Returns why a running instance fails its load balancer's health check, or null if it passes. Never waits. */
-export type ProbeBackend = (
-  node: GroupNode,
-  at: { readonly host: MemberId; readonly port: number },
-) => string | null;
-
 /** Returns whether a leaving node may still have requests at one of its cluster's load balancers. Never waits. */
 export type HasRequests = (cluster: ScalingGroup, node: GroupNode) => boolean;
 
-/** Below `SINCE.reconciledGroups`, the leader asks for health checks, and only in these actions. */
+/** Senlin's actions that act on a node's failed health check. */
 const PROBED_ACTIONS = ["CLUSTER_UPDATE", "NODE_MOVE"];
 
 interface EvaluationOptions {
   readonly nowMs: number;
   /** IDs of the actions in progress. */
   readonly live: ReadonlySet<string>;
-  /** If omitted, a running instance counts as healthy below `SINCE.reconciledGroups`. */
-  readonly probe?: ProbeBackend | undefined;
   /** If omitted, no instance has requests. */
   readonly hasRequests?: HasRequests | undefined;
 }
@@ -190,8 +181,7 @@ function workFailureOf(
   if (operation === "stop") return state === "down" || state === "broken" ? null : undefined;
   const keepsInstance = operation !== null && operation !== "recreate";
   const healthyMs = nowMs - (seen.healthySinceMs ?? nowMs);
-  if (state === "runs" && healthyMs >= probationMs && (!keepsInstance || forMs >= STEADY_MS))
-    return probedFailureOf(registry, condition, { ...options, forMs });
+  if (state === "runs" && healthyMs >= probationMs && (!keepsInstance || forMs >= STEADY_MS)) return null;
   const cluster = registry.scalingGroups.get(node.cluster ?? "");
   if (condition.hold !== undefined) return isReconciled(cluster) ? undefined : condition.hold;
   if (state === "broken" && forMs >= FAILED_MS) {
@@ -241,15 +231,6 @@ export function isFailureUnseen(registry: Registry, node: GroupNode): boolean {
 function isInProbedAction(registry: Registry, node: GroupNode): boolean {
   const { action, actionName = "" } = registry.scalingGroups.get(node.cluster ?? "") ?? {};
   return action === node.action && PROBED_ACTIONS.includes(actionName);
-}
-
-/** Returns like `workFailureOf`, for a running instance whose host may be too old to report its health. */
-function probedFailureOf(
-  _registry: Registry,
-  _condition: NodeCondition,
-  _options: EvaluationOptions & { readonly forMs: number },
-): string | null | undefined {
-  return null;
 }
 
 function idleStatusOf({ node, view, check, seen, hold }: NodeCondition, nowMs: number) {

@@ -39,9 +39,6 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   "/muster/v1/service-clusters": SERVICES,
   "/muster/v1/instances": INSTANCES,
   "/muster/v1/instances/*": INSTANCES,
-  // The dashboard of an earlier release, still open in a browser, watches these two.
-  "/2/instances?bulk=1": INSTANCES,
-  "/2/instances/*": INSTANCES,
   "/muster/v1/instances/*/usage": { topics: ["instances"], everyMs: 5000 },
   "/muster/v1/elastic-clusters": SCALING_GROUPS,
   "/muster/v1/elastic-clusters/*": SCALING_GROUPS,

@@ -200,7 +200,7 @@ async function storedBackup(
   mustBeAuthenticated = false,
 ): Promise<FoundBackup> {
   const local = (await queries.databaseBackups?.of([peer]))?.find(({ id }) => id === backup);
-  // An agent before 0.6 does not say whether a backup is authenticated, but another host may.
+  // Another host may have the key that authenticates the backup.
   if (local !== undefined && (local.authenticated === true || !mustBeAuthenticated)) return local;
   return chooseFromAllHosts(queries, queries.databaseBackups, backup);
 }

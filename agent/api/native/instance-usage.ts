@@ -6,10 +6,6 @@ import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 import { requireInstance } from "./instances.ts";
 
 const UNRESPONSIVE = "the instance's host is not responding";
-const REASONS = {
-  silent: UNRESPONSIVE,
-  older: "the agent on the instance's host is too old to report usage",
-} as const;
 
 /** Serves instance resource usage through any agent. An unresponsive host does not fail the request. */
 export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }) => {
@@ -50,7 +46,7 @@ function toUsage(
   const without = (reason: string): UsageOfInstance => ({ ...identity, usage: null, reason });
   if (reported === undefined)
     return without(status.startsWith("ERROR_node") ? UNRESPONSIVE : "the instance is not running");
-  if (typeof reported === "string") return without(REASONS[reported]);
+  if (reported === "silent") return without(UNRESPONSIVE);
   const usage = reported.get(uuid);
   return usage === undefined
     ? without("usage has not been measured yet")

@@ -104,7 +104,13 @@ function toJob(queries: Queries, job: JobRecord): Job {
   };
 }
 
-function toOperation({ name, params, status, result, error }: JobOp): Job["operations"][number] {
+function toOperation({
+  name,
+  params,
+  status,
+  result,
+  error,
+}: JobOp): Omit<Job["operations"][number], "title"> {
   return { name, params, status, result, error: toError(error) };
 }
 

@@ -49,10 +49,8 @@ export function clusterTable(cluster: Cluster): string {
     ["candidate pool size", String(settings.candidate_pool_size)],
     ["failed after", `${settings.failed_after_ms} ms`],
     ["repair policy", settings.repair_policy],
-    ["automatic failover", settings.automatic_failover === false ? "off" : "on"],
-    ...(settings.copy_after_ms === undefined
-      ? []
-      : [["rebuild replicas after", `${settings.copy_after_ms} ms`] as const]),
+    ["automatic failover", settings.automatic_failover ? "on" : "off"],
+    ["rebuild replicas after", `${settings.copy_after_ms} ms`],
   ];
   return keyValueTable(rows);
 }

@@ -91,7 +91,7 @@ export async function reviewLosses(
   const response = await call(target, method, `${DRY_RUN_PATH}${path}`, body, { headers });
   const found = response.status === 200 ? validOrNull(Losses, response.json) : null;
   if (shouldPrompt) target.acceptedLosses = found?.digest ?? NO_LOSSES;
-  // If the dry run fails, send the real request: it gives a better error, and works on agents without dry-run support.
+  // If the dry run fails, send the real request: it gives a better error.
   if (found === null && !options.dryRun && (response.status < 500 || !shouldPrompt)) return force;
   if (found === null) throw new CliError(errorMessageOf(response, target));
   for (const note of notes) printError(`warning: ${note}`);

@@ -145,10 +145,10 @@ export function progressOf({
 function jobsTable(jobs: readonly JobHead[]): string {
   return table(
     ["ID", "STATUS", "OPERATIONS", "BY", "RECEIVED", "ENDED", "TOOK"],
-    jobs.map(({ id, status, summary, title, by, received_at_ms, ended_at_ms }) => [
+    jobs.map(({ id, status, title, by, received_at_ms, ended_at_ms }) => [
       String(id),
       status,
-      title ?? summary.join(", "),
+      title,
       by,
       formatTime(received_at_ms),
       formatTime(ended_at_ms),
@@ -177,8 +177,8 @@ function jobTable(job: Job): string {
   const head = keyValueTable(rows);
   const done = table(
     ["OPERATION", "STATUS", "RESULT"],
-    operations.map(({ name, title, status: state, result, error }) => [
-      title ?? name,
+    operations.map(({ title, status: state, result, error }) => [
+      title,
       state,
       error === null ? resultText(result) : headlineOf(error.message),
     ]),

@@ -11,7 +11,7 @@ import {
 import { failureOf, followJob, runJob } from "#agent/cli/command/jobs.ts";
 import { bytes, keyValueTable } from "#agent/cli/output/format-table.ts";
 import { formatClockOffset, issuesText, formatHostState } from "#agent/cli/status/format-issues.ts";
-import { requireOverview } from "#agent/cli/status/status-commands.ts";
+import { readOverview } from "#agent/cli/status/status-commands.ts";
 import { quorumWarning } from "#shared/contract/drain-warning.ts";
 import type { HostRow, Overview } from "#shared/contract/issues-and-diagnostics.ts";
 import { DrainReport } from "#shared/contract/jobs.ts";
@@ -101,7 +101,7 @@ async function inspectHost(
   target: Target,
   text: string,
 ): Promise<{ host: Host; row: HostRow; overview: Overview }> {
-  const [host, overview] = await Promise.all([readHost(target, text), requireOverview(target)]);
+  const [host, overview] = await Promise.all([readHost(target, text), readOverview(target)]);
   const row = overview.hosts.find(({ name }) => name === host.name);
   if (row === undefined) throw new CliError(`${host.name} is not in a cluster; see \`muster status\``);
   return { host, row, overview };

@@ -184,7 +184,7 @@ function checksumOf(descriptor: Descriptor | undefined): string {
   return checksum;
 }
 
-/** Writes an image into `directory` as one OCI archive, which is what hosts before 0.5 run. Returns its path. */
+/** Writes an image into `directory` as one OCI archive, for a version that the registry stores in that form. Returns its path. */
 export async function pullArchive(image: PinnedImage, directory: string): Promise<string> {
   const [layout, archive] = [join(directory, "layout"), join(directory, `${image.name}.tar`)];
   await copyTo(image, layout);

@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 
-import { callApi, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
+import { callApi, type Target } from "#agent/cli/client/api-client.ts";
 import {
   clientCommand,
   defaultCommand,
@@ -38,16 +38,11 @@ export function certificateCommands(program: Command): void {
     });
 }
 
-/** Returns the table of a workload's certificates, or nothing if the agent is too old to list them. */
+/** Returns the table of a workload's certificates, if it has any. */
 export async function certificatesOfSite(target: Target, site: string): Promise<string[]> {
-  try {
-    const { certificates } = await callApi(target, "GET /certificates");
-    const own = certificates.filter(({ sites }) => sites.includes(site));
-    return own.length === 0 ? [] : [formatCertificates(own)];
-  } catch (error) {
-    if (error instanceof ResponseError && error.status === 404) return [];
-    throw error;
-  }
+  const { certificates } = await callApi(target, "GET /certificates");
+  const own = certificates.filter(({ sites }) => sites.includes(site));
+  return own.length === 0 ? [] : [formatCertificates(own)];
 }
 
 function formatCertificates(all: readonly SiteCertificate[]): string {

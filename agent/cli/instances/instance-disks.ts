@@ -87,5 +87,5 @@ export async function requireAllowedTemplate(target: Target, template: string): 
 }
 
 async function allowedTemplates(target: Target): Promise<readonly string[]> {
-  return (await readCluster(target)).settings.disk_templates ?? [];
+  return (await readCluster(target)).settings.disk_templates;
 }

@@ -2,7 +2,7 @@ import { callApi, ResponseError, type Target } from "#agent/cli/client/api-clien
 import { bytes } from "#agent/cli/output/format-table.ts";
 import type { UsageOfInstance, Usage } from "#shared/contract/instances.ts";
 
-// Resource usage for `muster instances`. Older agents lack these endpoints; instances are then shown without usage.
+// Resource usage for `muster instances`. If the agent refuses the request, instances are shown without usage.
 
 /** Returns the resource usage of all instances, keyed by uuid. */
 export async function fetchAllUsage(target: Target): Promise<ReadonlyMap<string, Usage | null>> {

@@ -21,7 +21,7 @@ export function releasesCommand(scalingGroups: Command): void {
       });
       print(options, releases, () =>
         releases.length === 0
-          ? "no history: Senlin's actions manage this group, or not all hosts run 0.6.0 yet"
+          ? "no history: Senlin's actions manage this group"
           : table(["RELEASE", "STARTED", "BY", "STATUS", "IMAGE", "CHANGES"], releases.flatMap(rowsOf)),
       );
     });

@@ -209,8 +209,6 @@ export function scalingGroupCommands(program: Command): void {
     .action(async (id: string, options: ConnectionOptions & { to?: number }) => {
       const { to } = options;
       const target = await targetOf(options);
-      // An older agent would ignore `to`, but lacks this route.
-      if (to !== undefined) await callApi(target, "GET /elastic-clusters/:id/releases", { id });
       const request = nativeRequest("POST /elastic-clusters/:id/rollback", {
         id,
         ...(to && { body: { to } }),

@@ -1,6 +1,6 @@
 import { Option, type Command } from "commander";
 
-import { callApi, CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
+import { CliError, type Credentials, type Target } from "#agent/cli/client/api-client.ts";
 import {
   readCredentials,
   print,
@@ -15,8 +15,6 @@ import {
 import { allowImages, withAllowImagesOption, type AllowImages } from "#agent/cli/images/allow-images.ts";
 import { printError, printLine } from "#agent/cli/output/terminal-output.ts";
 import { JOIN_TOKEN_PREFIX, type BootstrapStep } from "#shared/contract/bootstrap.ts";
-import { isOlder } from "#shared/lib/compare-versions.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import {
   failureOf,
@@ -152,7 +150,6 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
     rehearsal: options.rehearsal,
     node: nodeOf(options),
   };
-  if (options.rehearsal) await requireCurrentAgent(await targetOf(options));
   if (options.dryRun === true) {
     const outline = await previewRecovery(await targetOf(options), withAuth(body, credentials));
     return print(options, outline, () =>
@@ -179,13 +176,6 @@ async function recover(nodes: readonly string[], options: RecoverOptions): Promi
   printLine(
     `\n${joins.length > 0 ? "After that, " : ""}\`muster backup restore-lost\` shows the age of each backup, and restores the databases, volumes and disks.`,
   );
-}
-
-/** An older agent would ignore the field `rehearsal`, and recover for real. */
-async function requireCurrentAgent(target: Target): Promise<void> {
-  const { software_version: version } = await callApi(target, "GET /mesh");
-  if (isOlder(version, SOFTWARE_VERSION))
-    throw new CliError(`the agent runs muster ${version}; a rehearsal needs ${SOFTWARE_VERSION} or newer`);
 }
 
 async function tokenOf(args: readonly string[], file: string | undefined): Promise<string | null> {

@@ -5,14 +5,12 @@ import type { ShardingStatus } from "#shared/contract/databases.ts";
 import { ShardingStatusResponse } from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-export const NOT_SHARDED =
-  "no sharding is applied, or the agent is older than 0.5; see `muster sharding set`";
+export const NOT_SHARDED = "no sharding is applied; see `muster sharding set`";
 
-/** Returns null while sharding is off, and from an agent that lacks the call. */
+/** Returns null while sharding is off. */
 export async function fetchShardingStatus(target: Target): Promise<ShardingStatus | null> {
   const path = "sharding/status";
   const response = await call(target, "GET", `/api/v1/${path}`);
-  if (response.status === 404) return null;
   return dataOf(target, "GET", path, parserOf(ShardingStatusResponse), response).sharding;
 }
 

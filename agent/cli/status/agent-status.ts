@@ -1,11 +1,9 @@
 import { callApi, type Target } from "#agent/cli/client/api-client.ts";
 import { listDatabases } from "#agent/cli/databases/database-list-and-backups.ts";
-import { formatOverdueBackup } from "#agent/cli/output/format-backups.ts";
 import { keyValueTable } from "#agent/cli/output/format-table.ts";
 import type { OverdueBackupSet } from "#shared/contract/databases.ts";
 import type { HostRow } from "#shared/contract/issues-and-diagnostics.ts";
 import type { AgentStatus } from "#shared/contract/native-api.ts";
-import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
 export function readStatus(target: Target): Promise<AgentStatus> {
   return callApi(target, "GET /status");
@@ -74,34 +72,10 @@ function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] 
   return rows;
 }
 
-/** Formats the status of an agent that has no issue list, because it is an older version or not in a cluster. */
-export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet[] = []): string {
-  const { cluster, registry, backups } = status;
-  const rows = agentRows(status);
-  const other = cluster?.split ?? null;
-  if (other !== null) {
-    const text = `the cluster is split: ${other.host} belongs to a side that runs independently (incarnation ${other.incarnation}); run \`muster cluster yield\` on the side whose changes you want to discard`;
-    rows.push(["SPLIT", text]);
-  }
-  const logins = cluster?.logins ?? null;
-  if (logins !== null && logins.reason !== null) {
-    const nodes = logins.unreadable.length === 0 ? "" : ` (${logins.unreadable.join(" ")})`;
-    rows.push(["LOGINS", `database credentials cannot be read on this host: ${logins.reason}${nodes}`]);
-  }
-  const clocks = (cluster?.clocks ?? []).map(
-    ({ host, offset_ms }) => `${host} is ${formatDuration(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
-  );
-  if (clocks.length > 0)
-    rows.push(["CLOCKS", `${clocks.join(", ")}; run chrony or another NTP client on each host listed`]);
-  const backupFailure = backups?.failure ?? null;
-  if (backupFailure !== null) rows.push(["BACKUPS", backupFailure]);
-  const [first] = late;
-  if (first !== undefined) {
-    const others = late.length === 1 ? "" : ` (${late.length - 1} more: run \`muster databases backups\`)`;
-    rows.push(["DATABASES", formatOverdueBackup(first) + others]);
-  }
-  if (registry.halted !== null) rows.push(["HALTED", registry.halted]);
-  return keyValueTable(rows);
+/** Formats the status of an agent that is in no cluster, and so has no issue list. */
+export function statusTable(status: AgentStatus): string {
+  const { halted } = status.registry;
+  return keyValueTable([...agentRows(status), ...(halted === null ? [] : [["HALTED", halted] as const])]);
 }
 
 function reasonOf({ state, error_code, reason }: AgentStatus["bootstrap"]): string {
@@ -110,12 +84,12 @@ function reasonOf({ state, error_code, reason }: AgentStatus["bootstrap"]): stri
   return reason === null ? "" : ` (${reason})`;
 }
 
-function writesOf({ quorum, missing, disk_full: full = null }: AgentStatus["registry"]): string {
+function writesOf({ quorum, missing, disk_full: full }: AgentStatus["registry"]): string {
   if (full !== null) return `refused: ${full}`;
   return quorum ? "yes" : `no quorum; unreachable voters: ${missing.join(" ")}`;
 }
 
-function levelOf({ level = 1, next_level: next = null }: NonNullable<AgentStatus["cluster"]>): string {
+function levelOf({ level, next_level: next }: NonNullable<AgentStatus["cluster"]>): string {
   if (next === null) return String(level);
   if (next.held_back_by.length === 0) return `${level}; moving to level ${next.level}`;
   return `${level}; to reach level ${next.level}, upgrade: ${next.held_back_by.join(" ")}`;

@@ -144,7 +144,6 @@ async function repeat(
   }
 }
 
-/** An agent before 0.6.0 sends no `text`. */
 function eventLine({ at_ms, topic, op, id, name, text }: RecentEvents["events"][number]): string {
   return escapeControls(`${formatTime(at_ms)}  ${text ?? `${op} ${topic} ${name ?? id}`}`);
 }

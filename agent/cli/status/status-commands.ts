@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
-import { callApi, CliError, ResponseError, type Target } from "#agent/cli/client/api-client.ts";
+import { callApi, CliError, type Target } from "#agent/cli/client/api-client.ts";
 import {
   print,
   targetOf,
@@ -31,21 +31,17 @@ export function statusCommands(program: Command): void {
     .action(async (options: ConnectionOptions & { readonly all?: true; readonly check?: true }) => {
       const target = await targetOf(options);
       const overview = await readOverview(target);
-      if (overview === null && options.check === true) throw tooOld(target);
       // Listing overdue backups queries every database host, so skip it when the printed issue list covers them.
-      const needsOverdueBackups = options.json === true || overview === null;
-      const { status, late } = needsOverdueBackups
-        ? await readStatusWithOverdueBackups(target)
-        : { status: await readStatus(target), late: [] };
-      const { hosts = null, issues = null } = overview ?? {};
-      const sharding = overview?.sharded === true ? await readSharding(target) : null;
+      const { status, late } =
+        options.json === true
+          ? await readStatusWithOverdueBackups(target)
+          : { status: await readStatus(target), late: [] };
+      const { hosts, issues } = overview;
+      const sharding = overview.sharded === true ? await readSharding(target) : null;
       print(options, { ...status, late_databases: late, hosts, issues, ...(sharding && { sharding }) }, () =>
-        overview === null ? statusTable(status, late) : screenText(status, overview, sharding, options),
+        screenText(status, overview, sharding, options),
       );
-      if (
-        options.check === true &&
-        (status.cluster === null || issues?.some(({ advisory }) => !advisory) !== false)
-      )
+      if (options.check === true && (status.cluster === null || issues.some(({ advisory }) => !advisory)))
         process.exitCode = EXIT.unhealthy;
     });
 
@@ -54,15 +50,10 @@ export function statusCommands(program: Command): void {
   );
 }
 
-/** Returns the cluster overview, or null if the agent is too old to provide one. */
-async function readOverview(target: Target): Promise<Overview | null> {
-  try {
-    const { advice = [], ...overview } = await callApi(target, "GET /overview");
-    return { ...overview, issues: [...overview.issues, ...advice] };
-  } catch (error) {
-    if (error instanceof ResponseError && error.status === 404) return null;
-    throw error;
-  }
+/** Returns the cluster overview, with the advisories among its issues. */
+export async function readOverview(target: Target): Promise<Overview> {
+  const { advice = [], ...overview } = await callApi(target, "GET /overview");
+  return { ...overview, issues: [...overview.issues, ...advice] };
 }
 
 /** Returns null unless the cluster uses vshard. A failure must not hide the rest of the status. */
@@ -74,18 +65,6 @@ async function readSharding(target: Target): Promise<ShardingStatus | null> {
     if (error instanceof CliError) return null;
     throw error;
   }
-}
-
-export async function requireOverview(target: Target): Promise<Overview> {
-  const overview = await readOverview(target);
-  if (overview === null) throw tooOld(target);
-  return overview;
-}
-
-function tooOld({ url }: Target): CliError {
-  return new CliError(
-    `the agent at ${url} is too old for this command; upgrade it, or specify another agent with --url`,
-  );
 }
 
 /** Formats the status with issues last, so that they stay visible when the terminal scrolls. */
@@ -139,7 +118,7 @@ interface Frame {
 
 /** Builds one frame of `muster watch`. Issues come first, because the view cannot be scrolled. */
 async function frameOf(target: Target): Promise<Frame> {
-  const [status, overview] = await Promise.all([readStatus(target), requireOverview(target)]);
+  const [status, overview] = await Promise.all([readStatus(target), readOverview(target)]);
   const { hosts, issues } = overview;
   const changeKey = [
     issues.map(({ kind, subject }) => [kind, subject]),

@@ -238,7 +238,7 @@ export function hardStateStep({ term, vote, commit }: HardState): BatchOperation
   return { type: "put", key: KEYS.hardState, value: encodeRecord(JSON.stringify({ term, vote, commit })) };
 }
 
-export function anchorStep(anchor: Anchor): BatchOperation {
+function anchorStep(anchor: Anchor): BatchOperation {
   return { type: "put", key: KEYS.anchor, value: encodeRecord(JSON.stringify(anchor)) };
 }
 

@@ -9,7 +9,7 @@ import { queryHost, RPC } from "./host-rpcs.ts";
 /** Maximum long-poll wait for the next log line, and the extra time allowed for the response. */
 const LONG_POLL_MS = 20_000;
 const RESPONSE_MS_MAX = 5000;
-const QUERY = { timeoutMs: RESPONSE_MS_MAX, tooOldTo: "send its log" };
+const QUERY = { timeoutMs: RESPONSE_MS_MAX };
 
 interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;

@@ -86,14 +86,7 @@ export class MeshDiagnostics implements Diagnostics {
   async keptOutputs(host: MemberId, query: KeptOutputQuery): Promise<readonly KeptOutput[]> {
     const { transport, keptOutputs } = this.#deps;
     if (host === transport.self) return keptOutputs.list(query);
-    return RPC.keptOutputs.call(transport, host, query, { timeoutMs: PROBE_TIMEOUT_MS }).then(
-      ({ outputs }) => outputs,
-      (error: unknown) => {
-        // An older agent refuses the request, and keeps no output.
-        if (isKind(error, "peer_refused")) return [];
-        throw error;
-      },
-    );
+    return (await RPC.keptOutputs.call(transport, host, query, { timeoutMs: PROBE_TIMEOUT_MS })).outputs;
   }
 
   async logs(host: MemberId, query: WorkloadLogQuery): Promise<LogText> {
@@ -102,11 +95,6 @@ export class MeshDiagnostics implements Diagnostics {
     const peer = nameOf(registry.state, host);
     const options = { timeoutMs: OUTPUT_TIMEOUT_MS };
     return RPC.readOutput.call(transport, host, query, options).catch((error: unknown) => {
-      if (isKind(error, "peer_refused"))
-        throw new AppError("peer_refused", {
-          peer,
-          reason: "its agent is too old to send logs; upgrade muster on that host",
-        });
       const isUnreachable = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
       throw isUnreachable ? new AppError("peer_unreachable", { peer }) : error;
     });
@@ -124,8 +112,7 @@ export class MeshDiagnostics implements Diagnostics {
     const others = members.map(async (member) => {
       const back = RPC.probePorts.call(transport, member.peer, {}, { timeoutMs: PROBE_TIMEOUT_MS }).then(
         ({ knocks: probes }) => ({ responds: true, back: probes }),
-        // An older agent refuses the request.
-        (error: unknown) => ({ responds: isKind(error, "peer_refused"), back: null }),
+        () => ({ responds: false, back: null }),
       );
       const there = await Promise.all([this.#probePorts(member), this.#probeWatchdog(member.peer)]);
       const { rttMs } = membership.view(member.peer);

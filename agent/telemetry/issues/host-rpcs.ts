@@ -4,7 +4,7 @@ import { badRequest, defineRpc, peerRefused, type CallOptions, type Rpc } from "
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { Curves } from "#shared/contract/dashboard.ts";
-import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { AppError } from "#shared/errors/app-error.ts";
 import { PortProbe } from "#shared/issues/doctor-checks.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { LOG_LINES_MAX, ROUND_TRIP_HOSTS_MAX } from "#shared/lib/limits.ts";
@@ -49,21 +49,17 @@ export const RPC = {
   }),
 };
 
-/** Calls a host for a user: errors name the host, and `tooOldTo` describes what an older agent cannot do. */
+/** Calls a host for a user: errors name the host. */
 export async function queryHost<Request, Response>(
   deps: { readonly transport: Pick<Transport, "request">; readonly registry: Pick<Registry, "state"> },
   host: MemberId,
   rpc: Rpc<Request, Response>,
   request: Request,
-  { tooOldTo, ...options }: CallOptions & { readonly tooOldTo: string },
+  options: CallOptions,
 ): Promise<Response> {
   const peer = nameOf(deps.registry.state, host);
-  const body = await rpc.send(deps.transport, host, request, options).catch((error: unknown) => {
-    if (!isKind(error, "peer_refused")) throw new AppError("peer_unreachable", { peer });
-    throw new AppError("peer_refused", {
-      peer,
-      reason: `its agent is too old to ${tooOldTo}; upgrade muster on that host`,
-    });
+  const body = await rpc.send(deps.transport, host, request, options).catch(() => {
+    throw new AppError("peer_unreachable", { peer });
   });
   return rpc.parseResponse(body, peer);
 }

@@ -202,9 +202,6 @@ export class HistoryRecorder implements RecentHistory, Disposable {
     const { registry, membership } = this.#deps;
     if (!membership.isAlive(host))
       throw new AppError("peer_unreachable", { peer: nameOf(registry.state, host) });
-    return queryHost(this.#deps, host, rpc, request, {
-      timeoutMs: RESPONSE_MS_MAX,
-      tooOldTo: "record graphs",
-    });
+    return queryHost(this.#deps, host, rpc, request, { timeoutMs: RESPONSE_MS_MAX });
   }
 }

@@ -10,7 +10,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { OutdatedProcesses } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
-import { isKind } from "#shared/errors/app-error.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -86,8 +85,8 @@ export class ReplacedFileMonitor implements OutdatedProcesses, Disposable {
           ? await this.#respond()
           : await OUTDATED.call(transport, host, {}, { timeoutMs: REQUEST_TIMEOUT_MS });
       return "failure" in response ? { why: `its check failed: ${response.failure}` } : response.processes;
-    } catch (error) {
-      return { why: isKind(error, "peer_refused") ? "its agent is older than 0.6.0" : "it does not respond" };
+    } catch {
+      return { why: "it does not respond" };
     }
   }
 

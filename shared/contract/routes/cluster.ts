@@ -47,11 +47,11 @@ const ExportQuery = Type.Object({
   with_origin: Type.Optional(
     Type.Boolean({
       description:
-        "Add `exported_from` and databases' `logins`, which the command line of 0.4.0 refuses. Since 0.5.0.",
+        "Has no effect. Agents of 0.6.0 add `exported_from` and databases' `logins` only if it is set.",
     }),
   ),
   with_sharding: Type.Optional(
-    Type.Boolean({ description: "Add `sharding`, which the command line of 0.5.0 refuses. Since 0.6.0." }),
+    Type.Boolean({ description: "Has no effect. Agents of 0.6.0 add `sharding` only if it is set." }),
   ),
 });
 const JobParams = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });

@@ -170,7 +170,7 @@ describe("status", () => {
   test("reports clock skew, and attributes it to this host if most others differ", async () => {
     await api.createCluster();
     const peers = [await api.addMember("12D3KooWa", "a"), await api.addMember("12D3KooWb", "b")];
-    const clocks = async (...offsets: readonly number[]): Promise<string | undefined> => {
+    const clocks = async (...offsets: readonly number[]): Promise<unknown> => {
       for (const [i, clockOffsetMs] of offsets.entries()) {
         const clockAlarm = Math.abs(clockOffsetMs) > 250;
         const peer = peers[i] ?? "";
@@ -178,11 +178,13 @@ describe("status", () => {
       }
       const body = (await get("status")).json();
       expect(Value.Check(AgentStatus, body)).toBe(true);
-      return /^CLOCKS +(.*);/m.exec(statusTable(body))?.[1];
+      return body.cluster.clocks;
     };
-    expect(await clocks(3, -4)).toBeUndefined();
-    expect(await clocks(3, 3_600_000)).toBe("b is 60 min ahead");
-    expect(await clocks(3_600_000, 3_600_010)).toBe("host-1.example is 60 min behind");
+    expect(await clocks(3, -4)).toEqual([]);
+    expect(await clocks(3, 3_600_000)).toEqual([{ host: "b", offset_ms: 3_600_000 }]);
+    expect(await clocks(3_600_000, 3_600_010)).toEqual([
+      { host: "host-1.example", offset_ms: expect.closeTo(-3_600_000, -2) },
+    ]);
   });
 
   test("names hosts and reports lost quorum, a full disk and overdue backups", async () => {
@@ -211,10 +213,6 @@ describe("status", () => {
     api.registry.status = () => ({ ...status(), config, diskFull });
     expect(statusTable((await get("status")).json())).toMatch(
       /^writes +refused: the disk under \/data on host-1\.example is full .*free up space on it$/m,
-    );
-    const late = { replicaset: "s", nodes: ["tnt1", "tnt2"], newest_ms: 0, error: null };
-    expect(statusTable(body, [late, late])).toMatch(
-      /^DATABASES +database tnt1\/tnt2 was last backed up at 1970-01-01T00:00:00Z; run `muster databases backup tnt1` to retry \(1 more/m,
     );
   });
 });

@@ -8,7 +8,6 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Listeners } from "#agent/api/socket-listeners.ts";
-import { statusTable } from "#agent/cli/status/agent-status.ts";
 import { unpackBackup } from "#agent/cluster/backup/serialization.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";
@@ -134,5 +133,4 @@ test("the status reports why backups cannot be written", async () => {
     await failing.app.inject({ method: "GET", url: "/muster/v1/status", headers: ADMIN })
   ).json();
   expect(status.backups).toEqual({ last_success_ms: null, failure });
-  expect(statusTable(status)).toContain(`BACKUPS      ${failure}`);
 });

@@ -51,7 +51,7 @@ beforeEach(async () => {
   cluster = await GanetiCluster.start({ usages });
   await cluster.api.addViewer();
   cli = await CliRunner.start(cluster.api, instanceCommands);
-  for (const [name, on] of Object.entries({ here: "node1", there: "node2", young: "node2", old: "node3" }))
+  for (const [name, on] of Object.entries({ here: "node1", there: "node2", young: "node2", mute: "node3" }))
     await instances("create", name, "--image", "dummy+one", "--on", on);
   await instances("create", "down", "--image", "dummy+one", "--on", "node2", "--stopped");
 });
@@ -65,7 +65,7 @@ test("queries each host once and returns each instance's usage or why it is miss
     here: null,
     there: null,
     young: "usage has not been measured yet",
-    old: "the agent on the instance's host is too old to report usage",
+    mute: "the instance's host is not responding",
     down: "the instance is not running",
   });
   expect(queriedPeers.toSorted()).toEqual([SECOND, THIRD]);
@@ -107,7 +107,7 @@ test("the CLI shows instance usage", async () => {
   const list = await instances("list");
   expect(list).toMatch(/ USED +CPU\n/);
   expect(list).toMatch(/^there .* 40\.0 MiB +50%$/m);
-  expect(list).toMatch(/^old .* - +- +-$/m);
+  expect(list).toMatch(/^mute .* - +- +-$/m);
   expect((await instances("show", "there")).split("\n").slice(-4)).toEqual([
     "memory use     40.0 MiB",
     "cpu use        50%, 12.3 s of CPU time since start",
@@ -115,9 +115,7 @@ test("the CLI shows instance usage", async () => {
     "network use    1.0 MiB received, 2.0 MiB sent",
   ]);
   expect(await instances("show", "here")).not.toContain("network");
-  expect(await instances("show", "old")).toMatch(
-    /usage +unknown: the agent on the instance's host is too old/,
-  );
+  expect(await instances("show", "mute")).toMatch(/usage +unknown: the instance's host is not responding/);
   const there = { name: "there", status: "running", usage: expect.objectContaining({ cpus: 0.5 }) };
   expect(JSON.parse(await instances("show", "there", "--json"))).toMatchObject(there);
   expect(JSON.parse(await instances("list", "--json"))).toContainEqual(expect.objectContaining(there));

@@ -1,7 +1,6 @@
 import { Value } from "typebox/value";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { statusTable } from "#agent/cli/status/agent-status.ts";
 import { AgentStatus, YieldedCluster } from "#shared/contract/native-api.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
@@ -27,9 +26,6 @@ test("the status names the other incarnation and one of its hosts", async () => 
   const status = (await send("GET", "status")).json();
   expect(Value.Check(AgentStatus, status)).toBe(true);
   expect(status.cluster.split).toEqual({ incarnation: 2, host: "host-2" });
-  expect(statusTable(status)).toMatch(
-    /SPLIT .* host-2 belongs to a side that runs independently \(incarnation 2\); .*muster cluster yield/,
-  );
 });
 
 test("an administrator can make this incarnation yield", async () => {

@@ -12,13 +12,11 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import {
   formCluster,
-  MAIN,
   TestFleet,
   untilCertified,
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
@@ -125,37 +123,24 @@ test("clients with both certificates never fail while the CA is renewed", { time
   await untilWorking("last.pem");
 });
 
-test(
-  "an overlap waits for the upgrade from 0.5.0, and outlasts a recovery",
-  { timeout: 300_000 },
-  async () => {
-    await using released = await ReleasedAgent.unpack("0.5.0");
-    await using fleet = await TestFleet.create();
-    const [current, older, spare] = [await fleet.add(), await fleet.add(), await fleet.add()];
-    const on = (agent: AgentProcess, script: string) => runShellOn(agent, script, fleet.root);
-    const untilTrusted = ({ url }: AgentProcess, ca: string) =>
-      vi.waitFor(() => on(current, `curl -fsS --cacert ${ca} ${url}/muster/v1/health/live`), LONG);
-    older.main = released.main;
-    await Promise.all([current.start(), older.start()]);
-    await formCluster([older, current]);
-    await untilCertified([older, current]);
-    await expect(on(current, "muster ca renew --overlap")).rejects.toThrow(`upgrade ${older.name}`);
-    await on(current, "muster ca renew; muster ca > ca.pem");
-    await untilTrusted(older, "ca.pem");
+test("an overlap outlasts a recovery", { timeout: 300_000 }, async () => {
+  await using fleet = await TestFleet.create();
+  const [first, second, spare] = [await fleet.add(), await fleet.add(), await fleet.add()];
+  const on = (agent: AgentProcess, script: string) => runShellOn(agent, script, fleet.root);
+  const untilTrusted = ({ url }: AgentProcess, ca: string) =>
+    vi.waitFor(() => on(first, `curl -fsS --cacert ${ca} ${url}/muster/v1/health/live`), LONG);
+  await Promise.all([first.start(), second.start()]);
+  await formCluster([first, second]);
+  await untilCertified([first, second]);
+  await on(first, "muster ca renew --overlap; muster ca > ca.pem; muster backup save registry.backup");
+  await Promise.all([first.stop("SIGKILL"), second.stop("SIGKILL")]);
 
-    await older.stop();
-    older.main = MAIN;
-    await older.start();
-    await on(older, "muster ca renew --overlap; muster ca > ca.pem; muster backup save registry.backup");
-    await Promise.all([older.stop("SIGKILL"), current.stop("SIGKILL")]);
-
-    await spare.start();
-    await on(spare, `muster recover --file ${fleet.root}/registry.backup --uid 1`);
-    await expect(on(spare, "muster ca switch")).rejects.toThrow("cannot decrypt its key");
-    await on(spare, `cp -pr ${older.dir}/login-keys ${spare.dir}/`);
-    await untilTrusted(spare, "ca.pem");
-    const [, next] = certificatesIn(await readFile(join(fleet.root, "ca.pem"), "utf8"));
-    await on(spare, `muster ca switch; printf %s '${next?.toString()}' > new.pem`);
-    await untilTrusted(spare, "new.pem");
-  },
-);
+  await spare.start();
+  await on(spare, `muster recover --file ${fleet.root}/registry.backup --uid 1`);
+  await expect(on(spare, "muster ca switch")).rejects.toThrow("cannot decrypt its key");
+  await on(spare, `cp -pr ${first.dir}/login-keys ${spare.dir}/`);
+  await untilTrusted(spare, "ca.pem");
+  const [, next] = certificatesIn(await readFile(join(fleet.root, "ca.pem"), "utf8"));
+  await on(spare, `muster ca switch; printf %s '${next?.toString()}' > new.pem`);
+  await untilTrusted(spare, "new.pem");
+});

@@ -197,7 +197,7 @@ test("an administrator's certificate admits a host through an agent certified by
 });
 
 test("old and new agents admit each other by certificate, and CA path length limits are enforced", async () => {
-  await using released = await ReleasedAgent.unpack();
+  await using released = await ReleasedAgent.unpack("0.6.0");
   const root = await issueTestCertificate({ name: "root", ca: true });
   const admin = await issueTestCertificate({ name: "admin@example.com", issuer: root });
   const last = await issueTestCertificate({ name: "last", ca: true, issuer: root, pathLength: 0 });

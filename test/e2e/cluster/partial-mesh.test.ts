@@ -11,19 +11,19 @@ import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
 import { membersOf } from "./cluster-helpers.ts";
 
-// Tests a cluster too large for a full mesh, including old-version agents that connect to every peer.
+// Tests a cluster too large for a full mesh, including agents of the previous release.
 
 const OLD = 3;
 const NEW = 16;
-/** Maximum mesh connections of a non-voter: 10 neighbours, 5 voters, and the old-version agents. */
-const LINKS_MAX = 10 + 5 + OLD;
+/** Maximum mesh connections of a non-voter: 10 neighbours and 5 voters. */
+const LINKS_MAX = 10 + 5;
 
 let released: ReleasedAgent;
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
 
 beforeAll(async () => {
-  released = await ReleasedAgent.unpack();
+  released = await ReleasedAgent.unpack("0.6.0");
   fleet = await TestFleet.create();
   for (let i = 0; i < OLD + NEW; i += 1) agents.push(await fleet.add());
   const [old, young] = [agents.slice(0, OLD), agents.slice(OLD)];

@@ -103,8 +103,7 @@ export class ClusterYield implements AsyncDisposable {
     if (reply?.cluster_id !== own.clusterId || reply.incarnation !== incarnation) {
       throw refused(`${where} is not responding; make sure that it is running, then try again`);
     }
-    // Agents of version 0.1.0 do not report whether their cluster is live, so `lives` may be absent.
-    if (reply.lives === false)
+    if (!reply.lives)
       throw refused(
         `${where} has no leader or is also giving up its side; run \`muster status\` on that host first`,
       );

@@ -2,8 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { ClusterId, Incarnation, LogIndex, Version } from "./field-schemas.ts";
 
-// Membership query that a current or former member sends over the join protocol. Version 0.1.0 omits the optional
-// fields.
+// Membership query that a current or former member sends over the join protocol.
 
 export const MembershipQuery = Type.Object({
   v: Version,
@@ -21,7 +20,7 @@ export const MembershipReply = Type.Object({
   incarnation: Incarnation,
   removed_at: Type.Union([LogIndex, Type.Null()]),
   /** Whether the responder's cluster has a leader and is not shutting down in favor of another incarnation. */
-  lives: Type.Optional(Type.Boolean()),
+  lives: Type.Boolean(),
   /** When and where the recovered cluster diverged. Sent only to hosts of an earlier incarnation. */
   parting: Type.Optional(
     Type.Object({

@@ -35,15 +35,6 @@ test.each([
 });
 
 test.each([
-  [{ status: "running" }, "running"],
-  [{ status: "ERROR_down" }, "not running"],
-  [{ status: "ERROR_down", problem: null }, "starting"],
-  [{ status: "ERROR_down", problem: "exited with code 1" }, "failed"],
-])("%j from an agent before 0.5 is %s", (facts, word) => {
-  expect(instanceStatusWord({ state: "up", ...facts })).toBe(word);
-});
-
-test.each([
   ["active", 3, 3, "running"],
   ["active", 2, 3, "degraded"],
   ["active", 0, 0, "stopped"],

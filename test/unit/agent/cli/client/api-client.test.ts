@@ -29,6 +29,7 @@ const MEMBER = {
   etag: null,
   software_version: "0.1.0",
   added_at_ms: 1,
+  group: null,
   cores: 4,
   total_memory: 8 * 1024 ** 3,
 };

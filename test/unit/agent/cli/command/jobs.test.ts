@@ -10,6 +10,7 @@ const HEAD = {
   id: 7,
   status: "running",
   summary: ["GROUP_ADD"],
+  title: "add host group a",
   by: "admin",
   received_at_ms: 1_800_000_000_000,
   started_at_ms: 1_800_000_000_000,
@@ -19,8 +20,15 @@ const JOB = {
   ...HEAD,
   index: 12,
   operations: [
-    { name: "GROUP_ADD", params: {}, status: "running", result: null, error: null as object | null },
-    { name: "GROUP_SET", params: {}, status: "success", result: [null], error: null },
+    {
+      name: "GROUP_ADD",
+      title: "add it",
+      params: {},
+      status: "running",
+      result: null,
+      error: null as object | null,
+    },
+    { name: "GROUP_SET", title: "change it", params: {}, status: "success", result: [null], error: null },
   ],
   priority: 0,
   dry_run: false,
@@ -40,7 +48,7 @@ const ENDED = { ...JOB, status: "error", index: 15, ended_at_ms: 1_800_000_001_0
 let server: Server;
 let requests: string[];
 let printed: string;
-/** Step timings in the job response; older agents omit them. */
+/** Step timings in the job response. */
 let times: readonly object[] | undefined;
 beforeEach(async () => {
   times = undefined;
@@ -79,14 +87,14 @@ async function muster(...args: readonly string[]): Promise<string[]> {
 test("`jobs` lists the jobs", async () => {
   const [head, row] = await muster();
   expect(head).toMatch(/^ID +STATUS +OPERATIONS +BY +RECEIVED +ENDED +TOOK$/);
-  expect(row).toMatch(/^7 +running +GROUP_ADD +admin +2027-01-15T08:00:00Z +- +-$/);
+  expect(row).toMatch(/^7 +running +add host group a +admin +2027-01-15T08:00:00Z +- +-$/);
 });
 
 test("`jobs show` escapes terminal control characters in the log", async () => {
   const text = (await muster("show", "7")).join("\n");
   expect(text).toMatch(/^status +running$/m);
-  expect(text).toMatch(/^GROUP_ADD +running +-$/m);
-  expect(text).toMatch(/^GROUP_SET +success +-$/m);
+  expect(text).toMatch(/^add it +running +-$/m);
+  expect(text).toMatch(/^change it +success +-$/m);
   expect(text).toContain("at it\\u001b[2J");
 });
 
@@ -115,7 +123,7 @@ test("`jobs show` prints step timings, including the current wait", async () => 
 
 test("`jobs wait` long-polls until the job ends and exits with 1 on failure", async () => {
   const text = (await muster("wait", "7")).join("\n");
-  expect(text).toMatch(/^GROUP_ADD +error +the node group a already exists$/m);
+  expect(text).toMatch(/^add it +error +the node group a already exists$/m);
   const path = "/muster/v1/jobs/7";
   expect(requests).toEqual([`GET ${path}`, `GET ${path}?index=12&wait=20s`, `GET ${path}?index=13&wait=20s`]);
   expect(process.exitCode).toBe(1);

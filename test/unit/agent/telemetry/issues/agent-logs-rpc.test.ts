@@ -75,9 +75,3 @@ test("a waiting reader wakes on the next line or after an idle timeout", async (
     expect(clock.timers).toBe(0);
   }
 });
-
-test("reports that an agent is too old to send its log", async () => {
-  const { mesh, asker: reader } = await twoAgents();
-  mesh.join("old");
-  await expect(reader.read("old", { lines: 1, cursor: "" })).rejects.toThrow("too old to send its log");
-});

@@ -15,7 +15,7 @@ import { FakeJoinNetwork } from "#test/unit/agent/cluster/bootstrap/fake-join-ne
 
 const AT = { startedAt: epochMs(0), endedAt: epochMs(0) };
 const OWN = { clusterId: "c", incarnation: 3, uid: 2, contacts: [] };
-const LATER: MembershipReply = { cluster_id: "c", incarnation: 4, removed_at: null };
+const LATER: MembershipReply = { cluster_id: "c", incarnation: 4, removed_at: null, lives: true };
 
 let clock: FakeClock;
 let registry: LocalRegistry;
