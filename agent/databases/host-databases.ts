@@ -48,7 +48,6 @@ import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { BackupManager } from "./backup-manager.ts";
 import type { PortProbeRpc } from "#agent/databases/ha/port-probe-rpc.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
-import { stopLegacyWatchdogs } from "./engines/watchdog/legacy/watchdog-scripts.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
 import { Database } from "./local-database-runtime.ts";
 import { InstalledEngines } from "./installed-engines.ts";
@@ -500,10 +499,9 @@ export class Databases implements AsyncDisposable {
     return this.#waitUntilPublished(uuid, { isListed: false, signal });
   }
 
-  async #stopProcesses({ setting, directory }: DatabaseEntry): Promise<void> {
+  async #stopProcesses({ setting }: DatabaseEntry): Promise<void> {
     const supervisor = await this.#ensureSupervisor();
     if (setting.managed) await supervisor.end(setting.workDir, STOP_OPTIONS);
-    await stopLegacyWatchdogs(supervisor, directory);
   }
 
   get #watchdogDirectory(): string {

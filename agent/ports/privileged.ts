@@ -140,7 +140,7 @@ export interface OwnServiceRequest {
   readonly to: { readonly command: readonly string[]; readonly workDir: string } | null;
 }
 
-export const UNIT_SIGNALS = ["SIGTERM", "SIGKILL", "SIGUSR1"] as const;
+export const UNIT_SIGNALS = ["SIGTERM", "SIGKILL"] as const;
 export type UnitSignal = (typeof UNIT_SIGNALS)[number];
 
 /** Signals all processes of a unit. A container is stopped gracefully through its init process. */
@@ -215,15 +215,6 @@ export const FIREWALL_RULES_FILE = "/run/muster-firewall/rules.nft";
 export interface FirewallRequest {
   readonly do: "firewall";
   readonly to: FirewallRules | null;
-}
-
-/**
- * Drops new connections to the ports on which these load balancers listen, for at most a few seconds. The clients
- * repeat them. An empty list ends that.
- */
-export interface HoldRequest {
-  readonly do: "hold";
-  readonly units: readonly string[];
 }
 
 /**
@@ -323,16 +314,12 @@ export type PrivilegedRequest =
   | SetLimitsRequest
   | FenceRequest
   | FirewallRequest
-  | HoldRequest
   | MapsRequest
   | TapRequest
   | VolumeRequest
   | LvmRequest;
 
-/**
- * In a request, asks the root helper to serve further requests on this connection; in a response, grants that. Agents
- * and helpers before 0.5.0 use a connection once.
- */
+/** In a response, says that the root helper serves further requests on this connection. 0.6.0's does so only on request. */
 export interface KeepAlive {
   readonly keepAlive?: boolean;
 }

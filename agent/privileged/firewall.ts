@@ -2,19 +2,8 @@ import { execFile } from "node:child_process";
 import { isIP } from "node:net";
 import { promisify } from "node:util";
 
-import type {
-  FirewallRequest,
-  FirewallRules,
-  HoldRequest,
-  PrivilegedResponse,
-} from "#agent/ports/privileged.ts";
-import {
-  FIREWALL_SCRIPT,
-  FIREWALL_SERVICE,
-  firewallArguments,
-  toolArguments,
-  userOf,
-} from "./systemd-units.ts";
+import type { FirewallRequest, FirewallRules, PrivilegedResponse } from "#agent/ports/privileged.ts";
+import { FIREWALL_SCRIPT, FIREWALL_SERVICE, firewallArguments, toolArguments } from "./systemd-units.ts";
 import { isActive, stateOf } from "./unit-state.ts";
 
 const run = promisify(execFile);
@@ -83,14 +72,5 @@ export async function setFirewall({ to }: FirewallRequest): Promise<PrivilegedRe
   running.child.stdin?.on("error", () => undefined).end(to === null ? "" : firewallRuleset(to));
   await running;
   if (to !== null && !isKept) await run("systemd-run", firewallArguments());
-  return {};
-}
-
-/** The script finds the ports itself, so that the agent cannot close others. */
-export async function holdConnections({ units }: HoldRequest): Promise<PrivilegedResponse> {
-  const command = ["/bin/bash", FIREWALL_SCRIPT, "hold", ...units.map((unit) => String(userOf(unit)))];
-  const running = run("systemd-run", toolArguments(command, "network"));
-  running.child.stdin?.end();
-  await running;
   return {};
 }

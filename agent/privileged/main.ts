@@ -26,7 +26,7 @@ import {
   reclaimDirectory,
 } from "./directory-ownership.ts";
 import { listDeletedMappings } from "./deleted-mappings.ts";
-import { holdConnections, setFirewall } from "./firewall.ts";
+import { setFirewall } from "./firewall.ts";
 import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
 import { createSignalPipes, removeSignalPipes } from "./signal-pipes.ts";
@@ -87,7 +87,6 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
   }
   if (request.do === "service") return setOwnService(request);
   if (request.do === "firewall") return setFirewall(request);
-  if (request.do === "hold") return holdConnections(request);
   if (request.do === "maps") return listDeletedMappings(request.pids);
   const { uid, gid } = lstatSync(SOCKET);
   if (request.do === "volume") {

@@ -10,7 +10,6 @@ import {
   UNIT_SIGNALS,
   type BridgePort,
   type FirewallRequest,
-  type HoldRequest,
   type InstallOsRequest,
   type LvmRequest,
   type OwnService,
@@ -38,7 +37,6 @@ const KINDS = [
   "limit",
   "fence",
   "firewall",
-  "hold",
   "maps",
   "lvm",
   "volume",
@@ -92,7 +90,6 @@ export function parseHelperRequest(text: string): PrivilegedRequest | StreamingR
   if (kind === "service") return readOwnService(request);
   if (kind === "firewall") return readFirewall(request);
   if (kind === "pause") return readPause(request);
-  if (kind === "hold") return readHold(request);
   if (kind === "maps") return readMaps(request);
   if (kind === "fence") {
     check(
@@ -192,13 +189,6 @@ function readFirewall({ to }: UntrustedFields): FirewallRequest {
   return { do: "firewall", to };
 }
 
-function readHold({ units }: UntrustedFields): HoldRequest {
-  const isBalancer = (unit: unknown) =>
-    typeof unit === "string" && UNIT.test(unit) && unit.startsWith("balancer-");
-  check(Array.isArray(units) && units.every(isBalancer), "bad unit name");
-  return { do: "hold", units };
-}
-
 function readMaps({ pids }: UntrustedFields): PrivilegedRequest {
   check(
     Array.isArray(pids) && pids.length <= MAPPED_PIDS_MAX && pids.every(Number.isSafeInteger),
@@ -259,8 +249,6 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
   const isFile = ([path, data]: [string, unknown]): boolean =>
     isMountPoint(path) && matches(data, /^[A-Za-z0-9+/=]*$/);
   check(typeof files === "object" && files !== null && Object.entries(files).every(isFile), "bad file list");
-  // During an upgrade, the agent of 0.5.0 may still ask for a `port`. Its container must not get the host's network.
-  check(container["port"] === undefined, "the agent is older than its root helper");
   if (network !== undefined) checkNetwork(network as UntrustedFields);
   check(isStringArray(nameServers) && nameServers.every(isAddress), "bad name server list");
   check(untilS === null || Number.isSafeInteger(untilS), "bad lease deadline");

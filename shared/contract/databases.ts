@@ -28,8 +28,8 @@ const OverdueBackupSets = Type.Array(
   Type.Object({
     replicaset: Type.String(),
     name: Type.Optional(Type.String()),
-    /** Names of the replica set's nodes. Older agents omit this field. */
-    nodes: Type.Optional(Type.Array(Type.String())),
+    /** Names of the replica set's nodes. */
+    nodes: Type.Array(Type.String()),
     newest_ms: Nullable(Type.Number()),
     error: Nullable(Type.String()),
   }),
@@ -48,7 +48,7 @@ export const DatabaseList = Type.Object({
       engine: Type.String(),
       /** The database's replica set; null if it is in none. */
       replicaset: Nullable(Type.String()),
-      /** The replica set's name; null if it is unnamed or the responding agent is older. */
+      /** The replica set's name; null if it is unnamed. */
       called: Type.Optional(Nullable(Type.String())),
       /** `version`, `takes_writes` and `data_bytes` are null while the database is unresponsive. */
       version: Nullable(Type.String()),
@@ -90,8 +90,8 @@ export const BackupList = Type.Object({
     }),
   ),
   late: OverdueBackupSets,
-  /** Hosts that did not report their backups, so the list may be incomplete. Older agents omit this field. */
-  not_reached: Type.Optional(Type.Array(Type.String())),
+  /** Hosts that did not report their backups, so the list may be incomplete. */
+  not_reached: Type.Array(Type.String()),
 });
 export type BackupList = Type.Static<typeof BackupList>;
 
@@ -260,13 +260,13 @@ export const DatabaseAccess = Type.Object({
       address: Type.String(),
       /** Whether the replica has just confirmed that it accepts writes. */
       takes_writes: Type.Boolean(),
-      /** Whether the replica is the primary, as far as is known. Absent from agents before version 0.4.0. */
-      is_primary: Type.Optional(Type.Boolean()),
+      /** Whether the replica is the primary, as far as is known. */
+      is_primary: Type.Boolean(),
       /** Set if the replica's host did not respond: seconds since it last did, or null if that is unknown. */
       unseen_s: Type.Optional(Nullable(Type.Number())),
       /** The node's state. `waits`: responsive, but neither replicating nor accepting writes; `silent`: unresponsive. */
       state: Type.Enum(["writes", "follows", "waits", "off", "silent"]),
-      /** Set while the replica loads its data or is in a full sync. Absent from agents before version 0.5.0. */
+      /** Set while the replica loads its data or is in a full sync. */
       sync: Type.Optional(SyncStatus),
       /** Replication lag: `lag` in `unit`, and `lag_s` in seconds as the engine reports it. Null if unknown. */
       lag: Nullable(Type.Number()),
@@ -283,13 +283,14 @@ export const DatabaseAccess = Type.Object({
       warning: Nullable(Type.String()),
     }),
   ),
-  /** Whether the database accepts writes, and why not. Absent from agents before version 0.4.0, like `no_failover`. */
-  writes: Type.Optional(
-    Type.Object({ state: Type.Enum(["accepted", "refused", "unknown"]), reason: Nullable(Type.String()) }),
-  ),
+  /** Whether the database accepts writes, and why not. */
+  writes: Type.Object({
+    state: Type.Enum(["accepted", "refused", "unknown"]),
+    reason: Nullable(Type.String()),
+  }),
   /** Why the database's layout does not survive the loss of any one host; null if it does. */
-  no_failover: Type.Optional(Nullable(Type.String())),
-  /** The database's role in sharding, and a shard's weight. Absent from agents before version 0.5.0. */
+  no_failover: Nullable(Type.String()),
+  /** The database's role in sharding, and a shard's weight. */
   ...ShardingFields,
   /** PostgreSQL only: the disk space that each replica reserves, and the extensions that muster creates. */
   disk_bytes: Type.Optional(Type.Number()),
@@ -301,16 +302,14 @@ export const DatabaseAccess = Type.Object({
   unit: Nullable(Type.Enum(["bytes", "changes"])),
   /** Data that would be lost if the primary's host failed now. Null: all since the last backup, or unknown. */
   at_risk: Nullable(Type.Number()),
-  /** The latest changes of the primary, oldest first. Absent from agents before version 0.4.0. */
-  history: Type.Optional(
-    Type.Array(
-      Type.Object({
-        at_ms: Type.Number(),
-        host: Type.String(),
-        event: Type.Enum(["elected", "demoted"]),
-        reason: Type.String(),
-      }),
-    ),
+  /** The latest changes of the primary, oldest first. */
+  history: Type.Array(
+    Type.Object({
+      at_ms: Type.Number(),
+      host: Type.String(),
+      event: Type.Enum(["elected", "demoted"]),
+      reason: Type.String(),
+    }),
   ),
   /** Each replica's memory limit, which may be the engine's default; null for none. Since 0.6. */
   memory_limit_bytes: Type.Optional(Nullable(Type.Number())),
@@ -333,23 +332,21 @@ export const DatabaseAccess = Type.Object({
   dbname: Type.Optional(Type.String()),
   /** The database's password; null if there is none or the caller is not an administrator. */
   password: Nullable(Type.String()),
-  /** All logins, the application's first. Absent from agents before version 0.4.0, like `tls` and `source`. */
-  logins: Type.Optional(
-    Type.Array(
-      Type.Object({
-        name: Type.String(),
-        role: LoginRole,
-        password: Nullable(Type.String()),
-        /** Until when the login's former password works; null if it does not. */
-        previous_until_ms: Nullable(Type.Number()),
-      }),
-    ),
+  /** All logins, the application's first. */
+  logins: Type.Array(
+    Type.Object({
+      name: Type.String(),
+      role: LoginRole,
+      password: Nullable(Type.String()),
+      /** Until when the login's former password works; null if it does not. */
+      previous_until_ms: Nullable(Type.Number()),
+    }),
   ),
   tls: Type.Optional(Tls),
-  /** Whether this is a `safe` Redis from 0.3.0 that still accepts writes that bypass its port. Absent before 0.5.0. */
-  keeps_direct_writes: Type.Optional(Type.Boolean()),
+  /** Whether this is a `safe` Redis from 0.3.0 that still accepts writes that bypass its port. */
+  keeps_direct_writes: Type.Boolean(),
   /** The Redis that the database follows until its cut-over; null for none. */
-  source: Type.Optional(Nullable(Type.String())),
+  source: Nullable(Type.String()),
   /** Connection URLs for database clients; any one is sufficient. */
   urls: Type.Array(Type.String()),
   /** Sentinel addresses where Redis clients can discover the primary. */

@@ -49,7 +49,7 @@ export function Database({ name }: { readonly name: string }) {
       </Page>
     );
   }
-  const primary = set.nodes.find((node) => node.is_primary ?? node.takes_writes);
+  const primary = set.nodes.find((node) => node.is_primary);
   const others = set.nodes.filter((node) => node !== primary);
   const healthy = set.nodes.filter(({ state }) => state === "writes" || state === "follows").length;
   const [tone, headline] = headlineOf(set, healthy);
@@ -129,7 +129,7 @@ export function Database({ name }: { readonly name: string }) {
 }
 
 function headlineOf({ writes, nodes }: DatabaseAccess, healthy: number): readonly [Tone, string] {
-  if (writes?.state === "unknown") return ["bad", "State unknown"];
+  if (writes.state === "unknown") return ["bad", "State unknown"];
   if (!nodes.some(({ takes_writes }) => takes_writes)) return ["bad", "Not accepting writes"];
   return healthy < nodes.length ? ["warn", "Degraded"] : ["good", "Serving"];
 }
@@ -145,7 +145,7 @@ function stateOf({ state, sync, is_primary: isPrimary, unseen_s: unseenS }: Node
   if (unseenS !== undefined)
     return ["bad", unseenS === null ? "Unknown" : `Unknown, last seen ${duration(unseenS * 1000)} ago`];
   if (sync !== undefined) return ["warn", SYNC_PHASES[sync.phase]];
-  return isPrimary === true && state === "waits" ? ["bad", "Primary, refusing writes"] : STATES[state];
+  return isPrimary && state === "waits" ? ["bad", "Primary, refusing writes"] : STATES[state];
 }
 
 function amount(n: number | null, unit: DatabaseAccess["unit"], none: string): string {

@@ -261,10 +261,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       if (Object.keys(body).length === 0)
         throw new CliError("no changes were specified; see `muster databases change --help`");
       const target = await targetOf(options);
-      const { replicaset, keeps_direct_writes } = await fetchDatabaseAccess(target, name);
-      // An older agent would ignore the field.
-      if (options.refuseDirectWrites === true && keeps_direct_writes === undefined)
-        throw new CliError("--refuse-direct-writes needs muster 0.5 or later on all hosts");
+      const { replicaset } = await fetchDatabaseAccess(target, name);
       const request = nativeRequest("PATCH /databases/sets/:set", { set: replicaset, body });
       const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
       const { log } = await runJob(target, forcedIf(isAccepted, request));

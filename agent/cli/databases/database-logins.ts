@@ -92,7 +92,7 @@ export function databaseLoginCommands(databases: Command): void {
     .argument("<login>", "user name")
     .action(async (name: string, login: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const { logins: known = [] } = await fetchDatabaseAccess(target, name);
+      const { logins: known } = await fetchDatabaseAccess(target, name);
       if (!known.some((one) => one.name === login)) throw new CliError(`${name} has no login ${login}`);
       const request = nativeRequest("DELETE /databases/sets/:set/logins/:login", { set: name, login });
       await reviewLosses(target, options, { ...request, promptsInDoubt: true });
@@ -113,7 +113,7 @@ async function printLogins(
   name: string,
   only?: string,
 ): Promise<void> {
-  const { logins = [] } = await fetchDatabaseAccess(target, name);
+  const { logins } = await fetchDatabaseAccess(target, name);
   const shown = logins.filter((one) => one.name === (only ?? one.name));
   print(options, { logins: shown }, () => loginsTable(shown));
 }

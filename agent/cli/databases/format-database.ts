@@ -15,8 +15,8 @@ const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
 
 export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   const { name, engine, promise: durability, nodes, port, closed, user, password, urls, sentinels } = access;
-  const { read_port: reads, tls = "off", source = null, logins = [] } = access;
-  const primary = nodes.find((node) => node.is_primary ?? node.takes_writes);
+  const { read_port: reads, tls = "off", source, logins } = access;
+  const primary = nodes.find((node) => node.is_primary);
   const count = nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`;
   const head: (readonly [string, string])[] = [
     ["database", `${name}: ${engine ?? "on no host"}, ${count}, durability ${durability}`],
@@ -89,9 +89,7 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   return parts.filter((part) => part !== "").join("\n\n");
 }
 
-function writesText({ writes, nodes }: DatabaseAccess): string {
-  const { state = nodes.some((node) => node.takes_writes) ? "accepted" : "refused", reason = null } =
-    writes ?? {};
+function writesText({ writes: { state, reason } }: DatabaseAccess): string {
   return state === "accepted"
     ? state
     : [state.toUpperCase(), ...(reason === null ? [] : [reason])].join(": ");
@@ -121,7 +119,6 @@ function storageRows(
 }
 
 function failoverRows({ no_failover: gap }: DatabaseAccess): (readonly [string, string])[] {
-  if (gap === undefined) return [];
   return [
     [
       "failover",
@@ -134,7 +131,7 @@ function stateText({ state, sync, is_primary: isPrimary, unseen_s: unseenS }: Da
   if (unseenS !== undefined)
     return unseenS === null ? "unknown" : `unknown, last seen ${formatDuration(unseenS * 1000)} ago`;
   if (sync !== undefined) return sync.summary;
-  return isPrimary === true && state === "waits" ? "primary, refusing writes" : STATES[state];
+  return isPrimary && state === "waits" ? "primary, refusing writes" : STATES[state];
 }
 
 function nodesTable({ nodes, unit }: DatabaseAccess): string {
@@ -158,7 +155,7 @@ function nodesTable({ nodes, unit }: DatabaseAccess): string {
 }
 
 /** Empty until the first primary has been replaced. */
-function historyTable({ history = [] }: DatabaseAccess): string {
+function historyTable({ history }: DatabaseAccess): string {
   if (!history.some(({ event }) => event === "demoted")) return "";
   const rows = history.map(({ at_ms: at, host, event, reason }) => [formatTime(at), host, event, reason]);
   return table(["TIME", "PRIMARY", "EVENT", "REASON"], rows);

@@ -6,7 +6,7 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { formatTime, table } from "./format-table.ts";
 
 export function formatOverdueBackup(set: OverdueBackupSet): string {
-  const { replicaset, name, nodes = [], newest_ms: newest, error } = set;
+  const { replicaset, name, nodes, newest_ms: newest, error } = set;
   const [node = replicaset] = name === undefined ? nodes : [name];
   const last = newest === null ? "has no backup" : `was last backed up at ${formatTime(newest)}`;
   const reason = error === null ? "" : `: ${error}`;
@@ -15,9 +15,7 @@ export function formatOverdueBackup(set: OverdueBackupSet): string {
   );
 }
 
-export function unreachableHostWarnings({
-  not_reached: hosts = [],
-}: Pick<BackupList, "not_reached">): string[] {
+export function unreachableHostWarnings({ not_reached: hosts }: Pick<BackupList, "not_reached">): string[] {
   return hosts.length === 0
     ? []
     : [

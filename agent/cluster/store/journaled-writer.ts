@@ -286,7 +286,7 @@ function countSteps(from: number, to: number): BatchOperation[] {
 }
 
 /** Returns the number of the last batch in the database. Throws `StoreDamaged` if there is a gap. */
-export async function readBatchCount(db: Database): Promise<number> {
+async function readBatchCount(db: Database): Promise<number> {
   const keys = await db.keys({ ...prefixRange(KEYS.written), limit: 2 }).all();
   const counts = keys.map((key) => parseKeyNumber(KEYS.written, key) ?? 0);
   const [count = 0, more] = counts;
@@ -295,7 +295,7 @@ export async function readBatchCount(db: Database): Promise<number> {
 }
 
 /** Creates the error for write batches that the store lost. `of` is the expected count, or null if unknown. */
-export function lostWritesError(flushedCount: number, of: number | null): StoreDamaged {
+function lostWritesError(flushedCount: number, of: number | null): StoreDamaged {
   const counted = of === null ? `${flushedCount} remain` : `${flushedCount} of ${of} remain without a gap`;
   return new StoreDamaged(`the registry store lost writes that were on disk (${counted})`, REJOIN_ADVICE);
 }

@@ -60,7 +60,7 @@ function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" |
   if (request.do === "signal" || request.do === "service") return "signals";
   if (request.do === "start" || request.do === "tap" || request.do === "fence") return "starts";
   if (request.do === "lvm" || request.do === "volume" || request.do === "weigh") return "storage";
-  if (request.do === "firewall" || request.do === "hold" || request.do === "maps") return "others";
+  if (request.do === "firewall" || request.do === "maps") return "others";
   return request.unit.startsWith("instance-") ? "instances" : "others";
 }
 

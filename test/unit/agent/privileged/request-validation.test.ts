@@ -248,7 +248,6 @@ test.each([
   ["a volume outside its root", { disks: ["/srv/cache/disk-1", "/srv/cache/disk-2"], volumes: ["/../etc"] }],
   ["a file outside its root", { files: { "../etc/passwd": "" } }],
   ["a file that is not base64", { files: { "/etc/a": "a\nb" } }],
-  ["the port of an older agent", { port: 80 }],
   ["a rule in a port", { network: { ...NETWORK, ports: [{ address: null, port: "80 accept", to: 80 }] } }],
   [
     "a rule in an address",
@@ -323,13 +322,6 @@ test("firewall rules hold only addresses, networks and the ports of workloads", 
     ...ranges.map((range) => ({ ...rules, ports: [range] })),
   ];
   for (const to of invalid) expect(() => parse(to), JSON.stringify(to)).toThrow("bad firewall rules");
-});
-
-test("connections are held only for load balancers", () => {
-  const parse = (units: unknown) => parseHelperRequest(JSON.stringify({ do: "hold", units }));
-  for (const units of [[], ["balancer-https"]]) expect(parse(units)).toEqual({ do: "hold", units });
-  for (const units of [["database-a"], ["balancer-a b"], [0], "balancer-https"])
-    expect(() => parse(units)).toThrow("bad unit name");
 });
 
 test("only an instance is paused, for a bounded time", () => {

@@ -12,6 +12,7 @@ function makeNode(n: number, more: Partial<DatabaseNode>): DatabaseNode {
   const location = { uuid: `u${n}`, host: `db${n}`, address: `10.0.0.${n}:20000` };
   const healthy = {
     takes_writes: false,
+    is_primary: more.takes_writes === true,
     state: "follows",
     lag: 0,
     lag_s: 0.1,
@@ -39,6 +40,12 @@ function render(more: Partial<DatabaseAccess>): readonly string[] {
     password: "pw",
     urls: ["redis://shop:pw@10.0.0.1:10000", "redis://shop:pw@10.0.0.2:10000"],
     sentinels: [],
+    writes: { state: "accepted", reason: null },
+    no_failover: null,
+    history: [],
+    logins: [],
+    keeps_direct_writes: false,
+    source: null,
     ...more,
   };
   return formatDatabase(access, NOW).split("\n");
@@ -49,6 +56,7 @@ test("prints a healthy database as a short aligned summary", () => {
     "database     shop: redis, 2 replicas, durability fast",
     "writes       accepted",
     "primary      db1",
+    "failover     automatic",
     "at risk      only the most recent writes: another replica is caught up",
     "last backup  2026-01-02T00:00:00Z, 3 h ago",
     "",
@@ -70,6 +78,7 @@ test("highlights the problems of an unhealthy database", () => {
       makeNode(1, { state: "silent", lag: null, version: null, data_bytes: null }),
       makeNode(2, { lag: 5 * MIB, error: "its disk is full" }),
     ],
+    writes: { state: "refused", reason: null },
     at_risk: null,
     backup: { newest_ms: null, error: "the bucket does not answer", late: true },
     closed: [{ host: "db9", reason: "another program has it" }],
