@@ -1,17 +1,15 @@
 import { readFileSync, realpathSync } from "node:fs";
 import { basename, resolve } from "node:path";
 
+import { parseProcStat, type ProcStat } from "#shared/lib/proc-stat.ts";
+
 /**
  * Who started this command. `typed`: a person, at an interactive shell. `unknown`: the command has a terminal to itself,
  * as under `ssh -t`, which both people and scripts use.
  */
 type Invocation = "typed" | "unknown" | "script";
 
-interface Process {
-  readonly pid: number;
-  readonly parent: number;
-  readonly group: number;
-  readonly session: number;
+interface Process extends ProcStat {
   readonly argv: readonly string[];
 }
 
@@ -51,13 +49,9 @@ function isWrapper({ pid, argv: [program = "", script = ""] }: Process): boolean
 /** Returns null for a process that is hidden, or outside this PID namespace. */
 function readProcess(pid: number): Process | null {
   try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    const [, parent = 0, group = 0, session = 0] = stat
-      .slice(stat.lastIndexOf(")") + 2)
-      .split(" ")
-      .map(Number);
+    const stat = parseProcStat(readFileSync(`/proc/${pid}/stat`, "utf8"));
     const argv = readFileSync(`/proc/${pid}/cmdline`, "utf8").replace(/\0+$/, "").split("\0");
-    return { pid, parent, group, session, argv };
+    return { ...stat, argv };
   } catch {
     return null;
   }

@@ -1,5 +1,7 @@
 import { readFileSync } from "node:fs";
 
+import { hasExited, parseProcStat, type ProcStat } from "#shared/lib/proc-stat.ts";
+
 /** Uniquely identifies a process. Pids are reused, so the start time and boot id are included. */
 export interface ProcessIdentity {
   readonly pid: number;
@@ -10,22 +12,24 @@ export interface ProcessIdentity {
   readonly unit?: string;
 }
 
-/** Parses the start time in `/proc/PID/stat` (proc(5)); null after the exit. The name may hold any character. */
-export function startTicksIn(stat: string): string | null {
-  const [state, ...fields] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  // The state is the main thread's. The process keeps its sockets and locks until the other threads have exited too.
-  const hasExited = (state === "Z" || state === "X") && Number(fields[16]) <= 1;
-  return hasExited ? null : (fields[18] ?? null);
+/** Returns null if there is no such process, or it is hidden from this user. */
+export function statOf(pid: number): ProcStat | null {
+  try {
+    return parseProcStat(readFileSync(`/proc/${pid}/stat`, "utf8"));
+  } catch {
+    return null;
+  }
 }
 
 let kernelBootId: string | undefined;
 
 /** Returns the unique identity of the process with this pid, or null if there is no such process. */
 export function identify(pid: number): ProcessIdentity | null {
+  const stat = statOf(pid);
+  if (stat === null || hasExited(stat)) return null;
   try {
-    const startTicks = startTicksIn(readFileSync(`/proc/${pid}/stat`, "utf8"));
     kernelBootId ??= readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
-    return startTicks === null ? null : { pid, startTicks, bootId: kernelBootId };
+    return { pid, startTicks: String(stat.startTicks), bootId: kernelBootId };
   } catch {
     return null;
   }
@@ -77,18 +81,14 @@ export interface Activity {
 }
 
 export function activityOf(pid: number): Activity | null {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    return {
-      cpuTicks: Number(fields[11]) + Number(fields[12]),
-      isWaiting: fields[0] === "R" || fields[0] === "D",
-      isRunnable: fields[0] === "R",
-      ...schedulerTimesOf(pid),
-    };
-  } catch {
-    return null;
-  }
+  const stat = statOf(pid);
+  if (stat === null) return null;
+  return {
+    cpuTicks: stat.cpuTicks,
+    isWaiting: stat.state === "R" || stat.state === "D",
+    isRunnable: stat.state === "R",
+    ...schedulerTimesOf(pid),
+  };
 }
 
 function schedulerTimesOf(pid: number): Pick<Activity, "runMs" | "waitMs"> {

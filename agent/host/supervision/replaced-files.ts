@@ -37,7 +37,7 @@ export async function findReplacedFiles(
   targets: readonly ScanTarget[],
 ): Promise<ScanResult[]> {
   const leaders = new Set(targets.filter(({ counts }) => counts !== "first").map(({ pid }) => pid));
-  const trees = Map.groupBy(await new ProcessTrees().of(leaders), ({ session }) => session);
+  const trees = Map.groupBy(await new ProcessTrees().of(leaders), ({ leader }) => leader);
   const processes = new Map<string, readonly ProcessIdentity[]>();
   for (const { key, pid, counts } of targets) {
     const tree = counts === "first" ? [] : (trees.get(pid) ?? []).map((one) => one.pid);

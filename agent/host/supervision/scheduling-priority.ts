@@ -1,4 +1,6 @@
-import { readFile, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
+
+import { statOf } from "./process-identity.ts";
 
 /** The niceness of processes that renew or enforce leases. */
 export const LEASE_NICENESS = -10;
@@ -9,9 +11,8 @@ export const LEASE_NICENESS = -10;
  */
 export async function prioritizeOwnSession(): Promise<void> {
   try {
-    const stat = await readFile("/proc/self/stat", "utf8");
-    const session = Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[3]);
-    if (session === process.pid) await writeFile("/proc/self/autogroup", String(LEASE_NICENESS));
+    if (statOf(process.pid)?.session === process.pid)
+      await writeFile("/proc/self/autogroup", String(LEASE_NICENESS));
   } catch {
     // This needs root or RLIMIT_NICE, and a kernel with autogroups.
   }

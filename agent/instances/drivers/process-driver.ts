@@ -376,8 +376,8 @@ export class ProcessDriver implements Runner {
     const bytesMax = new Map(
       withoutCgroup.map(([, { identity, started }]) => [identity.pid, started.memory * MIB]),
     );
-    for (const { pid, session } of await findOverMemoryLimit(this.#trees.limited, bytesMax)) {
-      writeStopMarker(this.#path(uuids.get(session) ?? "", "greedy"));
+    for (const { pid, leader } of await findOverMemoryLimit(this.#trees.limited, bytesMax)) {
+      writeStopMarker(this.#path(uuids.get(leader) ?? "", "greedy"));
       process.kill(pid, "SIGKILL");
     }
   }

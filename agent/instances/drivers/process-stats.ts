@@ -1,20 +1,20 @@
 import { readFile } from "node:fs/promises";
 
-import type { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
-import type { ProcessStats } from "#agent/host/supervision/process-watch.ts";
+import type { ProcessTrees, TreeMember } from "#agent/host/supervision/process-tree.ts";
 
 /**
- * Returns the processes whose private memory exceeds their session's limit. Memory that is only reserved, such as
+ * Returns the processes whose private memory exceeds the limit for their leader. Memory that is only reserved, such as
  * thread stacks, does not count.
  */
 export async function findOverMemoryLimit(
   trees: ProcessTrees,
   bytesMax: ReadonlyMap<number, number>,
-): Promise<readonly Pick<ProcessStats, "pid" | "session">[]> {
+): Promise<readonly TreeMember[]> {
   const overLimit = [];
-  for (const { pid, session } of await trees.of(new Set(bytesMax.keys())))
-    if ((await privateMemoryBytes(pid)) > (bytesMax.get(session) ?? Infinity))
-      overLimit.push({ pid, session });
+  for (const member of await trees.of(new Set(bytesMax.keys()))) {
+    const { privateBytes } = await processMemory(member.pid);
+    if (privateBytes > (bytesMax.get(member.leader) ?? Infinity)) overLimit.push(member);
+  }
   return overLimit;
 }
 
@@ -31,9 +31,12 @@ export async function processDiskIo(
   return text === "" ? null : { read: sum(/^read_bytes: (\d+)$/gm), written: sum(/^write_bytes: (\d+)$/gm) };
 }
 
-/** Returns anonymous plus swapped memory, excluding file-backed and shared pages (proc(5), `/proc/PID/status`). */
-async function privateMemoryBytes(pid: number): Promise<number> {
+/** Private memory is anonymous plus swapped memory, without file-backed and shared pages (proc_pid_status(5)). */
+export async function processMemory(
+  pid: number,
+): Promise<{ readonly residentBytes: number; readonly privateBytes: number }> {
   const status = await readFile(`/proc/${pid}/status`, "utf8").catch(() => "");
-  const sizes = [...status.matchAll(/^(?:RssAnon|VmSwap):\s+(\d+) kB$/gm)].map(([, kib]) => Number(kib));
-  return sizes.reduce((sum, kib) => sum + kib, 0) * 1024;
+  const bytesOf = (name: string): number =>
+    Number(new RegExp(String.raw`^${name}:\s+(\d+) kB$`, "m").exec(status)?.[1] ?? 0) * 1024;
+  return { residentBytes: bytesOf("VmRSS"), privateBytes: bytesOf("RssAnon") + bytesOf("VmSwap") };
 }

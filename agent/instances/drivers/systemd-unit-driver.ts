@@ -422,7 +422,7 @@ export class IsolatedDriver implements Runner {
     );
     const bytesMax = new Map(watched.map(([, { pid, memory }]) => [pid, memory * 2 ** 20]));
     const over = new Set(
-      (await findOverMemoryLimit(this.#unlimitedTrees, bytesMax)).map(({ session }) => session),
+      (await findOverMemoryLimit(this.#unlimitedTrees, bytesMax)).map(({ leader }) => leader),
     );
     for (const [uuid, record] of watched) {
       if (!over.has(record.pid)) this.#overLimit.delete(uuid);

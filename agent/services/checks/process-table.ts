@@ -1,22 +1,17 @@
 import { access, readFile } from "node:fs/promises";
 
-import { listPids } from "#agent/host/supervision/process-watch.ts";
+import { listPids, readStats } from "#agent/host/supervision/process-watch.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import type { ProcStat } from "#shared/lib/proc-stat.ts";
 import { sharedQuery } from "./check-interface.ts";
 
-export interface ProcessState {
-  readonly pid: number;
-  /** Main thread name, which defaults to the program name. The kernel truncates it to 15 bytes. */
-  readonly name: string;
-  /** Process state code from proc(5), such as `R`, `S`, `T` or `Z`. */
-  readonly state: string;
-}
+export type ProcessState = Pick<ProcStat, "pid" | "name" | "state">;
 
 export class ProcessTable {
   readonly all: () => Promise<readonly ProcessState[]>;
 
   constructor(clock: Clock) {
-    this.all = sharedQuery(clock, readAll);
+    this.all = sharedQuery(clock, async () => readStats(await listPids()));
   }
 
   async seesOtherUsers(): Promise<boolean> {
@@ -33,23 +28,7 @@ export async function argumentsOf(pid: number): Promise<readonly string[]> {
   return text === "" ? [] : text.split("\0");
 }
 
-async function readAll(): Promise<readonly ProcessState[]> {
-  const found: ProcessState[] = [];
-  for (const pid of await listPids()) {
-    const process = await readProcess(pid);
-    if (process !== null) found.push(process);
-  }
-  return found;
-}
-
 /** Reads a process's name and state. Returns null if it does not exist or is hidden from this agent. */
 export async function readProcess(pid: number): Promise<ProcessState | null> {
-  try {
-    const stat = await readFile(`/proc/${pid}/stat`, "utf8");
-    // The process name, in parentheses, may contain any character.
-    const end = stat.lastIndexOf(")");
-    return { pid, name: stat.slice(stat.indexOf("(") + 1, end), state: stat.charAt(end + 2) };
-  } catch {
-    return null;
-  }
+  return (await readStats([pid]))[0] ?? null;
 }

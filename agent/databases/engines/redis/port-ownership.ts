@@ -3,6 +3,7 @@ import { basename } from "node:path";
 
 import { nameOfUser } from "#agent/lib/files/ownership-check.ts";
 import { ProcessTrees } from "#agent/host/supervision/process-tree.ts";
+import { TICKS_PER_S } from "#shared/lib/proc-stat.ts";
 import { isAlive, ownUserOf, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import {
   listenerFor,
@@ -36,8 +37,6 @@ export const UNMANAGED_OWNERSHIP: Ownership = { checkSocket: async () => true, c
 const SLACK_S = 2;
 /** A Redis start command that has run this long has succeeded; a port conflict ends it immediately. */
 const SETTLED_S = 3;
-/** Clock ticks per second; see proc(5). */
-const TICKS_PER_SECOND = 100;
 const PROBE_TIMEOUT_MS = 500;
 
 interface OwnershipOptions {
@@ -82,8 +81,7 @@ export class ManagedOwnership implements Ownership {
     if (started !== null && (await this.#treeOf(started)).includes(Number(info.get("process_id")))) return;
     if (!isDirect) {
       if (info.get("run_id") === knownRunId) return;
-      const runsForS =
-        started === null ? 0 : uptimeMs() / 1000 - Number(started.startTicks) / TICKS_PER_SECOND;
+      const runsForS = started === null ? 0 : uptimeMs() / 1000 - Number(started.startTicks) / TICKS_PER_S;
       const isYounger = Number(info.get("uptime_in_seconds")) <= runsForS + SLACK_S;
       if (isYounger && runsForS < SETTLED_S)
         throw new EngineUnreachable("the database process is still starting");

@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import type { Socket } from "node:net";
 import { resolve } from "node:path";
 
+import { statOf } from "#agent/host/supervision/process-identity.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
 import { DATA_DIRECTORY } from "./messages.ts";
@@ -47,12 +48,7 @@ export function signal(pid: number, name: NodeJS.Signals): void {
 
 /** Returns a letter of proc(5), such as `S` for sleeping and `T` for stopped. Undefined after the exit. */
 export function stateOf(pid: number): string | undefined {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    return stat[stat.lastIndexOf(")") + 2];
-  } catch {
-    return undefined;
-  }
+  return statOf(pid)?.state;
 }
 
 /** Kills the server. The postmaster gets to release its shared memory, and accepts no connection meanwhile. */

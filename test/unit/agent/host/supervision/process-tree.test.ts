@@ -14,11 +14,12 @@ const pidsOf = (processes: readonly { readonly pid: number }[]): number[] =>
 
 describe("in a directory that imitates /proc", () => {
   let source: ProcessSource;
-  let [nowMs, forks] = [0, 0];
+  let nowMs = 0;
 
   beforeEach(() => {
-    [nowMs, forks] = [0, 0];
-    source = { proc: mkdtempSync(join(tmpdir(), "muster-proc-")), uptimeMs: () => nowMs };
+    nowMs = 0;
+    const proc = mkdtempSync(join(tmpdir(), "muster-proc-"));
+    source = { proc, cgroups: join(proc, "cgroups"), uptimeMs: () => nowMs };
   });
   afterEach(() => rmSync(source.proc, { recursive: true }));
 
@@ -27,19 +28,8 @@ describe("in a directory that imitates /proc", () => {
     writeFileSync(join(source.proc, file), `${text}\n`);
   }
 
-  function allocate(pid: number, count = 1): void {
-    forks += count;
-    write("loadavg", `0.20 0.18 0.12 1/80 ${pid}`);
-    write("stat", `ctxt 9\nprocesses ${forks}`);
-  }
-
-  function show(pid: number, { parent = 1, session = pid, exitSignal = 17 } = {}): void {
-    write(`${pid}/stat`, `${pid} (a) b) S ${parent} ${pid} ${session} ${"0 ".repeat(31)}${exitSignal} 0`);
-  }
-
-  function fork(...args: Parameters<typeof show>): void {
-    allocate(args[0]);
-    show(...args);
+  function fork(pid: number, { parent = 1, session = pid } = {}): void {
+    write(`${pid}/stat`, `${pid} (a) b) S ${parent} ${pid} ${session} ${"0 ".repeat(33)}`);
   }
 
   /** Returns a function that polls a second later, keeps pid 100, and returns the processes that were read. */
@@ -55,7 +45,6 @@ describe("in a directory that imitates /proc", () => {
       return read;
     };
     await poll();
-    await poll();
     return poll;
   }
 
@@ -66,38 +55,17 @@ describe("in a directory that imitates /proc", () => {
       const poll = await settledWatch();
       expect(await poll()).toEqual([100]);
       fork(500);
-      fork(501, { exitSignal: -1 }); // A thread.
       expect([await poll(), await poll()]).toEqual([[100, 500], [100]]);
     },
   );
 
-  test("a process is found that appears only after its pid was probed", async () => {
-    fork(100);
+  test("a process that reuses a rejected pid is read at once if the pid was seen free, and otherwise within a minute", async () => {
+    for (const pid of [100, 101, 102]) fork(pid);
     const poll = await settledWatch();
-    allocate(101);
-    expect([await poll(), await poll(1), await poll(1)]).toEqual([[100], [100], [100]]);
-    show(101);
-    expect(await poll()).toEqual([100, 101]);
-  });
-
-  test.each([
-    ["pids have wrapped around", () => allocate(50)],
-    ["pids may have gone all the way round", () => allocate(101, 32_000)],
-    ["the last pid is not reported", () => allocate(0)],
-  ])("all processes are read if %s", async (_when, change) => {
-    fork(100);
-    const poll = await settledWatch();
-    show(50);
-    change();
-    expect(await poll()).toEqual([50, 100]);
-  });
-
-  test("the kernel's own last pid is preferred to that of loadavg", async () => {
-    fork(100);
-    const poll = await settledWatch();
-    show(101);
-    write("sys/kernel/ns_last_pid", "101");
-    expect(await poll()).toEqual([100, 101]);
+    rmSync(join(source.proc, "101"), { recursive: true });
+    await poll();
+    fork(101);
+    expect([await poll(), await poll(60_000), await poll()]).toEqual([[100, 101], [100, 101, 102], [100]]);
   });
 
   test("a process that once cannot be read is not forgotten", async () => {
@@ -107,7 +75,7 @@ describe("in a directory that imitates /proc", () => {
     mkdirSync(join(source.proc, "100/stat"));
     await expect(poll()).rejects.toThrow("EISDIR");
     rmSync(join(source.proc, "100/stat"), { recursive: true });
-    show(100);
+    fork(100);
     expect(await poll()).toEqual([100]);
   });
 
@@ -124,9 +92,25 @@ describe("in a directory that imitates /proc", () => {
     for (let i = 0; i < 3; i += 1) expect(await poll(100)).toEqual([100, 101]);
     fork(300, { parent: 101 });
     expect(await poll(100)).toEqual([100, 101, 300]);
-    show(300);
+    fork(300);
     expect(await poll(100)).toEqual([100, 101]);
     expect(await poll(100, 200)).toEqual([100, 101, 200, 201]);
+  });
+
+  test.each([
+    ["0::/system.slice/muster-instance-1.service", "system.slice/muster-instance-1.service", [], [100, 200]],
+    ["9:name=systemd:/muster-instance-1.service", "systemd/muster-instance-1.service", [], [100, 200]],
+    ["4:memory:/muster-instances/1", "memory/muster-instances/1", [], [100, 200]],
+    ["0::/system.slice/muster.service", "system.slice/muster.service", [], [100, 101]],
+    ["0::/muster-agent.service", "muster-agent.service", [process.pid], [100, 101]],
+    ["0::/muster-instance-1.service", "elsewhere", [], [100, 101]],
+  ])("a tree is its cgroup only if that is its own: %s in %s", async (line, directory, others, expected) => {
+    fork(100);
+    fork(101, { session: 100 });
+    fork(200); // A daemon, which has left both its parent and its session.
+    write("100/cgroup", `1:cpu:/\n${line}`);
+    write(`cgroups/${directory}/cgroup.procs`, [200, 100, ...others].join("\n"));
+    expect(pidsOf(await new ProcessTrees(source).of(new Set([100])))).toEqual(expected);
   });
 });
 
@@ -144,8 +128,7 @@ test("a real tree gains an orphan and a child with its own session, but none of 
   });
   const pids = [Number(leader.pid)];
   try {
-    let nowMs = 0;
-    const trees = new ProcessTrees({ proc: "/proc", uptimeMs: () => (nowMs += 1000) });
+    const trees = new ProcessTrees();
     const leaders = new Set(pids);
     for (let i = 0; i < 2; i += 1) expect(pidsOf(await trees.of(leaders))).toEqual(pids);
     leader.stdin.write("go\n");

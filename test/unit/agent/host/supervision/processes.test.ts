@@ -1,23 +1,7 @@
 import { expect, test } from "vitest";
 
-import { identify, isAlive, startTicksIn } from "#agent/host/supervision/process-identity.ts";
+import { identify, isAlive } from "#agent/host/supervision/process-identity.ts";
 import { consecutiveExits, restartDelayMs } from "#agent/host/supervision/restart-delay.ts";
-
-const stat = (name: string, state: string, threads = 1): string =>
-  `4242 (${name}) ${state} 1 4242 4242 0 -1 4194304 1 2 3 4 5 6 7 8 20 0 ${threads} 0 98765 1000 200 18446744073709551615`;
-
-test("parses the start time regardless of the process name", () => {
-  expect(startTicksIn(stat("redis-server", "S"))).toBe("98765");
-  expect(startTicksIn(stat("a) Z 1 (b", "R"))).toBe("98765");
-});
-
-test("treats a zombie process as exited", () => {
-  expect(startTicksIn(stat("redis-server", "Z"))).toBeNull();
-});
-
-test("treats a process as running until its last thread has exited", () => {
-  expect(startTicksIn(stat("redis-server", "Z", 2))).toBe("98765");
-});
 
 test("identifies a process by PID, start time and boot ID", () => {
   const self = identify(process.pid);
