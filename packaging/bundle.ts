@@ -25,6 +25,7 @@ const ENTRIES = {
   "postgres-guard": "agent/databases/engines/postgres/guard/postgres-guard.ts",
   "verify-worker": "agent/cluster/backup/verify-worker.ts",
   "copy-volume": "agent/privileged/copy-volume.ts",
+  "pause-writes": "agent/privileged/pause-writes.ts",
   privileged: "agent/privileged/main.ts",
 };
 
@@ -232,7 +233,6 @@ export async function bundle(
     "pin.sh",
     "idmap.pl",
     "exec.pl",
-    "pause.pl",
     "check.pl",
     "signal-pipes.pl",
   ])

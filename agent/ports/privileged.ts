@@ -291,7 +291,7 @@ export interface InstallOsRequest {
 /** A container with this many disks, including its root file system, or a program with this directory. */
 export type PauseTarget = { readonly disks: number } | { readonly home: string };
 
-/** Pauses an instance's writes for at most `seconds`. agent/privileged/pause.pl takes over the connection. */
+/** Pauses an instance's writes for at most `seconds`. agent/privileged/pause-writes.ts takes over the connection. */
 export type PauseRequest = PauseTarget & {
   readonly do: "pause";
   readonly unit: string;

@@ -239,8 +239,8 @@ async function groupChangedBy({ command }: LvmRequest): Promise<string | null> {
 async function handOver(request: StreamingRequest): Promise<void> {
   if (request.do === "pause") {
     const pid = Number((await stateOf(serviceOf(request.unit)))["MainPID"]);
-    if (!(pid > 0)) throw new Error("the instance has stopped");
-    return startWithConnection(pauseArguments(pauseCommand(request, pid, userOf(request.unit))), "pause.pl");
+    // A unit that has stopped has the pid 0, which the pause reports like any other exit.
+    return startWithConnection(pauseArguments(pauseCommand(request, pid, userOf(request.unit))), "the pause");
   }
   requireAllowedDefinition(request.folder);
   const installation = installationOf(request, lstatSync(SOCKET));

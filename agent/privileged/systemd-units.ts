@@ -384,7 +384,7 @@ export function installArguments(
   );
 }
 
-/** Returns the systemd-run arguments for pause.pl. It must outlive a shortage of memory, or disks would stay frozen. */
+/** Returns the systemd-run arguments for pause-writes.ts. It must outlive a shortage of memory, or disks would stay frozen. */
 export function pauseArguments(command: readonly string[]): readonly string[] {
   const capabilities =
     "CAP_SYS_ADMIN CAP_SYS_PTRACE CAP_SYS_CHROOT CAP_KILL CAP_DAC_READ_SEARCH CAP_SETUID CAP_SETGID";

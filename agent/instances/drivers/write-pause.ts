@@ -1,23 +1,29 @@
 import { spawn } from "node:child_process";
 import { addAbortSignal, type Readable, type Writable } from "node:stream";
 
+import { Type } from "typebox";
+
 import { sendPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
-import type { PauseRequest, PauseTarget, PrivilegedResponse } from "#agent/ports/privileged.ts";
-import { pauseCommand } from "#agent/privileged/pause.ts";
+import type { PauseRequest, PauseTarget } from "#agent/ports/privileged.ts";
+import { pauseCommand, type PauseReport } from "#agent/privileged/pause.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
+import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import { SnapshotInterrupted } from "./snapshot-interrupted.ts";
 
-// The agent's end of agent/privileged/pause.pl.
+// The agent's end of agent/privileged/pause-writes.ts.
 
-const MESSAGE_BYTES_MAX = 1024;
-/** The script's errors that an attempt a moment later does not have. */
-const PASSING_ERRORS = new Set([
-  "the instance has stopped",
-  "the container has not mounted its disks",
-  "another process has ended the pause",
-]);
+const REPORT_BYTES_MAX = 4096;
+
+/** The root helper's refusal has this form too. */
+const reportValidator = lazyValidator(
+  Type.Object({
+    pausedMs: Type.Optional(Type.Number()),
+    error: Type.Optional(Type.String()),
+    kind: Type.Optional(Type.Enum(["too_long", "interrupted"])),
+  }),
+);
 
 /** Writes would have to pause, or have paused, for longer than allowed. */
 export class PauseTooLong extends Error {
@@ -42,25 +48,25 @@ export interface WritePause extends Disposable {
 export function pauseUnit(unit: string, { signal, ...target }: PauseOptions): Promise<WritePause> {
   const request: PauseRequest = { do: "pause", unit, ...target };
   const connection = sendPrivileged(request);
-  return begin({ input: connection, output: connection }, signal);
+  return begin({ input: connection, output: connection }, { ...target, signal });
 }
 
 export function pauseProcess(pid: number, options: PauseOptions): Promise<WritePause> {
   const [program, ...args] = pauseCommand(options, pid, null);
-  // The script must end the pause even if the agent's process group is killed.
+  // The program must end the pause even if the agent's process group is killed.
   const child = spawn(program, args, {
     detached: true,
     stdio: ["pipe", "pipe", "ignore"],
     env: childEnvironment("tool"),
   });
   child.once("error", (error) => child.stdout.destroy(error));
-  child.stdin.on("error", () => undefined); // The script's output says why it has ended.
-  return begin({ input: child.stdin, output: child.stdout }, options.signal);
+  child.stdin.on("error", () => undefined); // The program's output says why it has ended.
+  return begin({ input: child.stdin, output: child.stdout }, options);
 }
 
 async function begin(
   { input, output }: { readonly input: Writable; readonly output: Readable },
-  signal: AbortSignal,
+  { seconds, signal }: PauseOptions,
 ): Promise<WritePause> {
   using stack = new DisposableStack();
   for (const stream of [input, output]) stack.defer(() => stream.destroy());
@@ -71,37 +77,37 @@ async function begin(
     if (next.done !== true) pending = Buffer.concat([pending, next.value]);
     return next.done !== true;
   };
-  while (!pending.includes("\n") && pending.length < MESSAGE_BYTES_MAX && (await read()));
-  const [greeting = ""] = pending.toString().split("\n", 1);
-  if (greeting !== "paused")
-    throw failure((tryParseJson(greeting) as PrivilegedResponse | undefined)?.error ?? greeting);
-  pending = pending.subarray(greeting.length + 1);
+  while (!pending.includes("\n") && pending.length < REPORT_BYTES_MAX && (await read()));
+  const lineEnd = pending.indexOf("\n") + 1;
+  pausedMsIn(pending.subarray(0, lineEnd), seconds);
+  pending = pending.subarray(lineEnd);
   const owned = stack.move();
   return {
     [Symbol.dispose]: () => owned.dispose(),
     async finish(write) {
-      // A script that has already reported its end may have closed the connection.
+      // A program that has already reported its end may have closed the connection.
       if (pending.length === 0 && output.readableLength === 0) input.write("\n");
       while (await read()) {
-        const surplus = pending.length - MESSAGE_BYTES_MAX;
+        const surplus = pending.length - REPORT_BYTES_MAX;
         if (surplus <= 0) continue;
         await write(pending.subarray(0, surplus));
         pending = pending.subarray(surplus);
       }
       const end = pending.lastIndexOf(0);
-      const message = end < 0 ? "" : pending.subarray(end + 1).toString();
-      if (!/^\d+\n$/.test(message)) throw failure(message);
+      const pausedMs = pausedMsIn(end < 0 ? Buffer.alloc(0) : pending.subarray(end + 1), seconds);
       if (end > 0) await write(pending.subarray(0, end));
-      return Number(message);
+      return pausedMs;
     },
   };
 }
 
-function failure(message: string): Error {
-  const [, seconds] = /^timeout (\d+)$/m.exec(message) ?? [];
-  if (seconds !== undefined) return new PauseTooLong(Number(seconds));
-  if (PASSING_ERRORS.has(message.trim())) return new SnapshotInterrupted(message.trim());
-  return new Error(
-    `writes could not be paused: ${escapeControls(message.trim()) || "perl did not run to its end"}`,
-  );
+/** Throws the failure that a report states. */
+function pausedMsIn(bytes: Buffer, seconds: number): number {
+  const parsed = tryParseJson(bytes.toString());
+  const report: PauseReport = reportValidator.Check(parsed) ? parsed : {};
+  const { pausedMs, kind, error = "the pause has ended without a report" } = report;
+  if (pausedMs !== undefined) return pausedMs;
+  if (kind === "too_long") throw new PauseTooLong(seconds);
+  if (kind === "interrupted") throw new SnapshotInterrupted(error);
+  throw new Error(`writes could not be paused: ${escapeControls(error)}`);
 }

@@ -37,13 +37,11 @@ export const BACKUPS: MutationGroup = {
     },
     {
       name: "volumes: a program's processes in other sessions keep writing",
-      edits: [
-        { file: "agent/privileged/pause.pl", find: "!$members{$_} && $members{ $parents{$_} }", put: "0" },
-      ],
+      edits: [{ file: "agent/privileged/process-status.ts", find: "children.get(pid) ?? []", put: "[]" }],
     },
     {
       name: "volumes: a pause has no deadline",
-      edits: [{ file: "agent/privileged/pause.pl", find: "nowMs() - $startMs > $seconds * 1000", put: "0" }],
+      edits: [{ file: "agent/privileged/pause-writes.ts", find: "ended.abort(tooLong)", put: "{}" }],
     },
     {
       name: "store: a drill inherits what production stores after the recovery",

@@ -6,6 +6,7 @@ import { join } from "node:path";
 
 import { describe, expect, test } from "vitest";
 
+import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 import { pauseProcess } from "#agent/instances/drivers/write-pause.ts";
 import type { PauseTarget } from "#agent/ports/privileged.ts";
 
@@ -98,7 +99,24 @@ describe.each(["program", ...(CAN_MOUNT ? (["container"] as const) : [])] as con
       const count = await workload.untilBlocked();
       workload.child.kill("SIGKILL");
       await workload.untilAbove(count + 1);
-      await expect(pause.finish(() => Promise.resolve())).rejects.toThrow("the instance has stopped");
+      await expect(pause.finish(() => Promise.resolve())).rejects.toStrictEqual(
+        new SnapshotInterrupted("the instance has stopped"),
+      );
+    });
+
+    test("ends when its own process gets SIGTERM", async () => {
+      await using workload = await startWorkload(kind);
+      using pause = await workload.pause();
+      const count = await workload.untilBlocked();
+      const search = [
+        "--parent",
+        String(process.pid),
+        "--full",
+        `pause-writes.*"pid":${workload.child.pid},`,
+      ];
+      process.kill(Number(execFileSync("pgrep", search)), "SIGTERM");
+      await workload.untilAbove(count + 1);
+      await expect(pause.finish(() => Promise.resolve())).rejects.toThrow("ended by a signal");
     });
   },
 );
@@ -113,6 +131,21 @@ test("a program's directory is archived as it is during the pause", async () => 
   const input = Buffer.concat(chunks);
   expect(input.length % 512).toBe(0);
   expect(execFileSync("tar", ["-xO", "--wildcards", "*/n"], { input, encoding: "utf8" })).toBe(count);
+});
+
+test("a program's pause ends at its deadline even if the agent does not read the archive", async () => {
+  await using workload = await startWorkload("program");
+  await writeFile(join(workload.home, "large"), Buffer.alloc(3_000_000, "text\n"));
+  using pause = await workload.pause({ seconds: 2 });
+  const count = await workload.untilBlocked();
+  const finished = pause.finish(() => workload.untilAbove(count + 1));
+  await expect(finished).rejects.toThrow("would pause for more than 2 s");
+});
+
+test("a unit without a main process is not paused", async () => {
+  await expect(pauseProcess(0, { home: "/nonexistent", seconds: 1, signal })).rejects.toStrictEqual(
+    new SnapshotInterrupted("the instance has stopped"),
+  );
 });
 
 test("a directory that cannot be read fails the backup with the reason", async () => {
