@@ -1,5 +1,6 @@
 import { once } from "node:events";
 import { writeSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { FrozenDisks } from "./pause-disks.ts";
 import { StoppedProgram } from "./pause-program.ts";
@@ -38,6 +39,10 @@ function requireWorkload(): void {
   if (!isAlive(order.pid)) ended.abort(new PauseFailure("interrupted", "the instance has stopped"));
 }
 
+async function watchWorkload(): Promise<void> {
+  for (; !ended.signal.aborted; await sleep(POLL_MS)) requireWorkload();
+}
+
 function print(descriptor: number, text: string): void {
   try {
     writeSync(descriptor, text);
@@ -55,7 +60,7 @@ async function pauseUntilCopied(pause: Pause, onPaused: (pausedMs: number) => vo
   const startMs = performance.now();
   const tooLong = new PauseFailure("too_long", `the pause has lasted ${order.seconds} s`);
   setTimeout(() => ended.abort(tooLong), order.seconds * 1000);
-  setInterval(requireWorkload, POLL_MS);
+  void watchWorkload();
   try {
     await pause.begin(signal);
     const copied = once(process.stdin, "data", { signal });

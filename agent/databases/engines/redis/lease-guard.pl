@@ -16,9 +16,11 @@ use Fcntl qw(F_SETFL F_SETOWN F_SETSIG O_ASYNC O_NONBLOCK O_WRONLY);
 my ($group, $pipes) = @ARGV;
 my $SIGSTOP = 19;
 my $POLL_S = 0.2;
+my $NEVER = 9**9**9;    # Infinity.
 
 pipe(my $reader, my $writer) or die "muster: pipe: $!\n";
 
+# The unit's STOP pipe. Closing its last writer stops Redis.
 my $stop;
 
 sub dismiss {
@@ -39,8 +41,9 @@ open(my $redis, '+<&=', 3) or die "muster: no connection to Redis: $!\n";
 # When one end of a pipe closes, the kernel signals the owner of the other; see F_SETSIG in fcntl(2). It skips the
 # processes of other users.
 for my $end ($group > 1 ? ($reader, $writer) : ()) {
-    fcntl($end, F_SETOWN, -$group) && fcntl($end, F_SETSIG, $SIGSTOP) && fcntl($end, F_SETFL, O_ASYNC)
-        or die "muster: fcntl: $!\n";
+    fcntl($end, F_SETOWN, -$group) or die "muster: fcntl: $!\n";
+    fcntl($end, F_SETSIG, $SIGSTOP) or die "muster: fcntl: $!\n";
+    fcntl($end, F_SETFL, O_ASYNC) or die "muster: fcntl: $!\n";
 }
 # This fails for a unit that was started without pipes.
 sysopen($stop, "$pipes/STOP", O_WRONLY | O_NONBLOCK) if $pipes;
@@ -57,7 +60,10 @@ sub is_readable {
     return select($bits, undef, undef, $seconds) > 0;
 }
 
-my ($input, $fence, $until_ms, $has_watchdog) = ('', '', 9**9**9, 1);
+my $input = '';    # What the watchdog has sent of its next line.
+my $fence = '';
+my $until_ms = $NEVER;
+my $has_watchdog = 1;
 
 # Returns whether anything happened within that time. While the watchdog runs, it reads the connection to Redis.
 sub wait_for_input {
@@ -68,22 +74,28 @@ sub wait_for_input {
         sysread($redis, my $replies, 4096) or dismiss();
     } elsif (!sysread(STDIN, $input, 4096, length $input)) {
         $has_watchdog = 0;
-        $until_ms = 0 if $until_ms == 9**9**9;
+        $until_ms = 0 if $until_ms == $NEVER;
     }
     while ($input =~ s/\A(\w+) (\w*)\n//) {
-        $until_ms = $2 if $1 eq 'until';
-        $fence = pack 'H*', $2 if $1 eq 'fence';
+        my ($name, $value) = ($1, $2);
+        $until_ms = $value if $name eq 'until';
+        $fence = pack 'H*', $value if $name eq 'fence';
     }
     return 1;
 }
 
 while (1) {
     my $left_s = ($until_ms - uptime_ms()) / 1000;
+    # The last wait ends one tick of /proc/uptime after the lease.
+    my $wait_s = $left_s < $POLL_S ? $left_s + 0.01 : $POLL_S;
     # A renewal that is waiting goes first.
-    next if wait_for_input($left_s < 0 ? 0 : $left_s < $POLL_S ? $left_s + 0.01 : $POLL_S);
+    next if wait_for_input($left_s < 0 ? 0 : $wait_s);
     last if $left_s <= 0;
 }
 syswrite $redis, $fence;
-1 while wait_for_input($POLL_S) || $has_watchdog;
+while (1) {
+    my $has_input = wait_for_input($POLL_S);
+    last if !$has_input && !$has_watchdog;
+}
 # Redis has not executed the fence, as during a long script, and no watchdog is left to repeat it. The exit stops Redis.
 exit 1;
