@@ -1,5 +1,5 @@
 import { spawnSync } from "node:child_process";
-import { mkdtemp, readdir, readFile, rename, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, open, readdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -203,6 +203,19 @@ describe.runIf(HAS_TOOLS)("PostgreSQL's archive", { timeout: 180_000 }, () => {
       expect(await restored("latest")).toBe("replicated");
     },
   );
+
+  test("a backup fails with the name of a file that has an invalid page", async () => {
+    const [primary] = await set.form(1);
+    using session = await primary.control.openSession();
+    await session.query("CREATE TABLE public.damaged AS SELECT 1 AS value");
+    const [{ path } = expect.unreachable()] = await session.query<{ path: string }>(
+      "SELECT pg_relation_filepath('public.damaged') AS path",
+    );
+    await primary.control.checkpoint();
+    await using file = await open(join(primary.workDir, "data", path), "r+");
+    await file.write("noise", 4000);
+    await expect(backUp(primary)).rejects.toThrow(`is damaged: there are invalid pages in ${path}`);
+  });
 
   test("a store that is down holds no WAL back, and the gap is noticed", async () => {
     const [primary] = await set.form(1);

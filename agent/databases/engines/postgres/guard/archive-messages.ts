@@ -8,7 +8,7 @@ export const ARCHIVE_DIRECTORIES = {
 } as const;
 /** The pgBackRest repository that the agent provides for a recovery. */
 export const RECOVERY_REPOSITORY = "muster-repository";
-/** The error if a segment to pack is no longer in `pg_wal`. */
+/** The reply's `error` if a segment to pack is no longer in `pg_wal`. It serves as a code, so its text never changes. */
 export const WAL_DISCARDED = "PostgreSQL has discarded WAL before it was archived";
 
 /** Work that runs beside the server. The guard responds when it has ended. */

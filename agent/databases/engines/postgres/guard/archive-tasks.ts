@@ -1,12 +1,13 @@
-import { chmod, mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { chmod, mkdir, readdir, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
 import { parseSegmentName, SEGMENT_BYTES } from "#shared/databases/engines/postgres/timelines.ts";
 import { segmentNameIn } from "#shared/databases/engines/postgres/wal-archive.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { ARCHIVE_DIRECTORIES, WAL_DISCARDED, type ArchiveWork } from "./archive-messages.ts";
-import { runPgBackRest, type Repository } from "./archive-pgbackrest.ts";
+import { readBackupInfo, runPgBackRest, type Repository } from "./archive-pgbackrest.ts";
 import { recover } from "./archive-recovery.ts";
 import { installationOfData, WAL_DIRECTORY } from "./data-directory.ts";
 import { isInUse } from "./data-tasks.ts";
@@ -116,9 +117,7 @@ async function backUp({ port, history, fromLsn }: Work<"backUp">, repository: Re
         lsn += SEGMENT_BYTES;
       } else await Promise.race([ended, sleep(WAL_POLL_MS)]);
     }
-    const [, damaged] =
-      /(invalid page checksums? found in file .*|page misalignment in file .*)/.exec(await copying) ?? [];
-    if (damaged !== undefined) throw new Error(`the primary's data is damaged: ${damaged}`);
+    await copying;
     const lastLsn = await lastSegmentOfBackup(repository);
     for (; lsn <= lastLsn; lsn += SEGMENT_BYTES) await push(segmentNameIn(history, lsn), repository);
   } finally {
@@ -127,9 +126,14 @@ async function backUp({ port, history, fromLsn }: Work<"backUp">, repository: Re
   }
 }
 
-async function lastSegmentOfBackup({ path }: Repository): Promise<number> {
-  const info = await readFile(join(path, "backup/muster/backup.info"), "utf8");
-  const segment = parseSegmentName(/"backup-archive-stop":"(\w+)"/.exec(info)?.[1] ?? "");
+/** Rejects if the backup has found invalid pages. */
+async function lastSegmentOfBackup(repository: Repository): Promise<number> {
+  const { lastSegment, damagedFiles } = await readBackupInfo(repository);
+  if (damagedFiles.length > 0)
+    throw new Error(
+      `the primary's data is damaged: there are invalid pages in ${formatNameList(damagedFiles)}`,
+    );
+  const segment = parseSegmentName(lastSegment);
   if (segment === null) throw new Error("pgBackRest has not recorded the end of its backup");
   return segment.lsn;
 }
