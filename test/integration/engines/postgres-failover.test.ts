@@ -90,6 +90,17 @@ describe("what `safe` covers", () => {
 });
 
 describe("the fence", () => {
+  test("a promotion with a malformed lease is refused", async () => {
+    await using set = new PostgresSet();
+    const [a] = await set.form(1);
+    await a.engine.fenceWrites();
+    const lease = { term: set.term + 1, untilMs: NaN };
+    expect(await a.control.guard({ type: "promote", lease, timeline: null })).toMatchObject({
+      error: expect.stringContaining("does not understand the request"),
+      state: { primary: null },
+    });
+  });
+
   test("a lapse ends idle and busy sessions without the agent, and a renewal needs no restart", async () => {
     await using set = new PostgresSet();
     const [a] = await set.form(1);

@@ -4,7 +4,7 @@ import type { History } from "#shared/databases/engines/postgres/timelines.ts";
 import type { ArchiveWork } from "./archive-messages.ts";
 
 // The agent sends the guard one line of JSON on each connection, and gets one back. A guard keeps running when muster
-// is upgraded, so only add to these messages.
+// is upgraded, so only add to these messages. parse-request.ts has the requests' schemas.
 
 /** Names in a replica's directory, which is the guard's working directory. */
 export const GUARD_SOCKET = "guard.sock";
