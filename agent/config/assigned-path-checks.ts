@@ -37,10 +37,7 @@ export async function checkDirectory(
     return `${path} is not a directory; root must create it and make the agent's user its owner`;
   if (((found?.mode ?? 0) & STICKY_BIT) !== 0) return `${path} is a public temporary directory`;
   if (!mayWrite) return null;
-  const problem = await new BackupDirectory({ path, dataDir }).checkWritable();
-  return problem?.includes("EROFS") === true
-    ? `${problem}; root can allow it with \`ReadWritePaths=${path}\` in a drop-in for muster.service`
-    : problem;
+  return new BackupDirectory({ path, dataDir }).checkWritable();
 }
 
 /** A file must be in one of the `directories` through which root hands files to the agent. */

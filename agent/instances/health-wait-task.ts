@@ -7,7 +7,6 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { unreadinessOf } from "#shared/scaling-groups/reference-readiness.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { AWAIT_HEALTH_TASK } from "#shared/instances/health-wait.ts";
-import { readinessSubject } from "#shared/jobs/failed-instances.ts";
 import { START_S_DEFAULT } from "#shared/model/health.ts";
 import { parseOrBadRequest, PlainUuid } from "./path-component-validation.ts";
 import { holdOf } from "#shared/registry/queries/held-workloads.ts";
@@ -39,8 +38,9 @@ export function healthWaitHandler({ registry, membership, clock }: Deps): TaskHa
           limitS = Math.max(limitS, unready.startS ?? 0);
           if (clock.monotonicMs() - sinceMs >= (unready.isFinal ? STALE_MS : limitS * 1000))
             throw new AppError("change_refused", {
-              what: readinessSubject(instance.name),
+              what: `make ${instance.name} ready`,
               reason: unready.why,
+              instance: uuid,
             });
         }
       return null;

@@ -1,10 +1,12 @@
 import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 
-const NOT_PERMITTED =
-  "permission denied; run as the user muster or as root, or change --data-dir, --api-listen and --mesh-listen";
+const USER_PERMISSION_HINT =
+  "run as the user muster or as root, or change --data-dir, --api-listen and --mesh-listen";
 /** Hint for permission errors: the agent's systemd unit can forbid more than its user's permissions do. */
 const SERVICE_PERMISSION_HINT = "`muster config check` lists the permissions that the service needs";
+/** LevelDB and libp2p pass a system error on only in their messages. */
+const QUOTED_PERMISSION_ERROR = /\b(?:EACCES|EPERM|EROFS)\b/;
 
 /**
  * Returns a one-sentence explanation of an error that an operator can fix, or null for a bug, which needs a stack
@@ -12,36 +14,38 @@ const SERVICE_PERMISSION_HINT = "`muster config check` lists the permissions tha
  * the agent.
  */
 export function explainFailure(error: unknown, { asService = false } = {}): string | null {
-  const explanation = explain(error);
-  if (explanation === null || !asService) return explanation;
-  if (explanation.endsWith(NOT_PERMITTED))
-    return explanation.replace(NOT_PERMITTED, `permission denied; ${SERVICE_PERMISSION_HINT}`);
-  return /\b(?:EACCES|EPERM|EROFS)\b|read-only$/.test(explanation)
-    ? `${explanation}; ${SERVICE_PERMISSION_HINT}`
-    : explanation;
-}
-
-function explain(error: unknown): string | null {
   for (let cause = error, depth = 0; cause instanceof Error && depth < 5; cause = cause.cause, depth += 1) {
-    if (isKind(cause, "path_error") && /^(?:EACCES|EPERM)\b/.test(cause.facts.cause)) {
-      return `${cause.facts.path}: ${NOT_PERMITTED}`;
-    }
-    if (cause instanceof AppError || cause instanceof StoreDamaged) return cause.message;
+    if (isKind(cause, "path_error") && ["EACCES", "EPERM"].includes(cause.facts.errno ?? ""))
+      return notPermitted(cause.facts.path, asService);
+    if (cause instanceof AppError || cause instanceof StoreDamaged)
+      return withHint(cause.message, asService && QUOTED_PERMISSION_ERROR.test(cause.message));
     if (cause instanceof WriteFailed) {
-      return `the registry store cannot be written (${cause.message}); free up space or fix the disk, then start the agent again`;
+      const text = `the registry store cannot be written (${cause.message}); free up space or fix the disk, then start the agent again`;
+      return withHint(text, asService && QUOTED_PERMISSION_ERROR.test(cause.message));
     }
-    const explanation = explainSystemError(cause);
+    const explanation = explainSystemError(cause, asService);
     if (explanation !== null) return explanation;
     if (cause instanceof AggregateError) {
-      const first = cause.errors.map(explain).find((sentence) => sentence !== null);
+      const first = cause.errors
+        .map((one) => explainFailure(one, { asService }))
+        .find((sentence) => sentence !== null);
       if (first !== undefined) return first;
     }
   }
   return null;
 }
 
+function notPermitted(where: string, asService: boolean): string {
+  return `${where}: permission denied; ${asService ? SERVICE_PERMISSION_HINT : USER_PERMISSION_HINT}`;
+}
+
+function withHint(text: string, mayBeDueToUnit: boolean): string {
+  return mayBeDueToUnit ? `${text}; ${SERVICE_PERMISSION_HINT}` : text;
+}
+
 function explainSystemError(
   error: NodeJS.ErrnoException & { address?: string; port?: number },
+  asService: boolean,
 ): string | null {
   const where =
     error.port === undefined || error.port < 0
@@ -55,11 +59,11 @@ function explainSystemError(
       return `${where} is not an address of this host; check --api-listen and --mesh-listen`;
     case "EACCES":
     case "EPERM":
-      return `${where}: ${NOT_PERMITTED}`;
+      return notPermitted(where, asService);
     case "ENOENT":
       return `${where}: no such file or directory`;
     case "EROFS":
-      return `${where}: the file system is read-only`;
+      return withHint(`${where}: the file system is read-only`, asService);
     case "ENOSPC":
       return `${where}: no space left on the device`;
     default:

@@ -15,8 +15,8 @@ import type { TimingMetrics } from "#agent/telemetry/metrics/timing-metrics.ts";
 import type { RecentLog, Log } from "#agent/ports/log.ts";
 import { openStores } from "#agent/cluster/store/open-stores.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
+import { pathError } from "#agent/lib/path-error.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { LiveSettings } from "#agent/config/live-settings.ts";
 
@@ -113,6 +113,6 @@ async function ensureDirectory(path: string, mode: number): Promise<void> {
   try {
     await makeDirectory(path, mode);
   } catch (error) {
-    throw new AppError("path_error", { path, cause: errorMessage(error) });
+    throw pathError(path, error);
   }
 }

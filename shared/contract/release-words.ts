@@ -9,7 +9,7 @@ export function releaseStatusWords({ status }: Pick<Release, "status">): string 
 }
 
 /** Says what a release has changed, with one text for each field. */
-export function describeReleaseChanges({ cause, restores, changes }: Release): string[] {
+export function describeReleaseChanges({ cause, restores, changes }: Release, arrow = "->"): string[] {
   const causes = {
     create: ["first release"],
     update: changes?.length === 0 ? ["the same release again"] : [],
@@ -17,7 +17,7 @@ export function describeReleaseChanges({ cause, restores, changes }: Release): s
     rollback: [restores === null ? "rollback" : `rollback to ${restores}`],
   };
   const fields = (cause === "create" ? [] : (changes ?? [])).map(
-    ({ field, from, to }) => `${field}: ${showValue(from)} -> ${showValue(to)}`,
+    ({ field, from, to }) => `${field}: ${showValue(from)} ${arrow} ${showValue(to)}`,
   );
   return [...causes[cause], ...fields];
 }

@@ -74,7 +74,14 @@ export interface ErrorFacts {
   member_not_found: { readonly peer: string };
   member_name_exists: { readonly name: string };
   /** A change of voters, leader or membership is not allowed now. `what` follows "cannot" in the message. */
-  change_refused: { readonly what: string; readonly reason: string };
+  change_refused: {
+    readonly what: string;
+    readonly reason: string;
+    /** The UUID of the instance whose output may explain the failure. */
+    readonly instance?: string;
+    /** Set if a job's wait has timed out, or if what it awaited has reached a state that fails it. */
+    readonly wait?: "timed_out" | "failed";
+  };
   /** A member's rack cannot be changed once set. */
   member_has_rack: { readonly name: string; readonly rack_id: string };
   cluster_exists: object;

@@ -20,8 +20,6 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { DELETE_INCARNATION_TASK } from "#shared/registry/queries/stored-incarnations.ts";
 
 const MIB = 2 ** 20;
-/** Begins the last sentence of a loss, which says how to undo it. */
-const WAY_BACK = " To get them back,";
 
 const DISK_ADDRESSES: Readonly<Record<Instance["kind"], string>> = {
   container: "mount point",
@@ -37,21 +35,21 @@ const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
 
 /** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
 export function instanceLosses(before: Instance, state: State): Loss[] {
-  const { uuid, name, metadata } = before;
+  const { uuid, metadata } = before;
+  const after = state.instances.get(uuid);
+  if (after === before || before.deleting) return [];
+  const losses = changeLosses(state, before, after);
+  if (metadata["elastic_node"] === undefined)
+    return losses.map((loss) => identifiedBy(loss, loss.text, uuid));
   // A reconciled group replaces instances without disks at any time, so their number may differ by the confirmation.
-  if (before.disks.length === 0 && state.groupNodes.get(metadata["elastic_node"] ?? "")?.due !== undefined)
-    return changeLosses(before, state).map((loss) => identifiedBy(loss));
+  if (before.disks.length === 0 && state.groupNodes.get(metadata["elastic_node"])?.due !== undefined)
+    return losses.map((loss) => identifiedBy(loss));
   // A scaling group replaces its instances and picks those to delete by itself, so a confirmation covers their number.
-  return changeLosses(before, state).map((loss) =>
-    metadata["elastic_node"] === undefined
-      ? identifiedBy(loss, loss.text, uuid)
-      : identifiedBy(loss, loss.text.split(WAY_BACK, 1).join("").replace(` ${name}`, "")),
-  );
+  const nameless = changeLosses(state, { ...before, name: "" }, after && { ...after, name: "" });
+  return losses.map((loss, at) => identifiedBy(loss, nameless[at]?.identity ?? nameless[at]?.text));
 }
 
-function changeLosses(before: Instance, state: State): Loss[] {
-  const after = state.instances.get(before.uuid);
-  if (after === before || before.deleting) return [];
+function changeLosses(state: State, before: Instance, after: Instance | undefined): Loss[] {
   if (after === undefined || after.deleting) return [deletionLoss(state, after ?? before)];
   const ofDisks = [...diskLosses(before, after), ...unbackedVolumeLosses(state, before, after)];
   if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...ofDisks];
@@ -71,7 +69,7 @@ function deletionLoss(state: State, instance: Instance): Loss {
       : `run ${restore("NAME")} with the name of another such instance`;
   // A group without disks replaces its instances with each release.
   const isRoutine = metadata["elastic_node"] !== undefined && disks.length === 0;
-  return dataLoss(`${text} ${retention(instance, isRoutine ? undefined : wayBack)}`);
+  return retainedLoss(text, instance, isRoutine ? undefined : wayBack);
 }
 
 /** A container's files outside its disks last only while it stays on its host, with its image. */
@@ -94,8 +92,7 @@ function diskLosses(before: Instance, after: Instance): Loss[] {
     if (to === -1) {
       const restore = restoreCommand(before.name, uuid, diskLabelOf(one, from));
       const wayBack = `add the disk again and run ${restore}`;
-      const kept = retention(before, wayBack);
-      return dataLoss(`${disk} (${formatBytes(size * MIB)}) is deleted. ${kept}`);
+      return retainedLoss(`${disk} (${formatBytes(size * MIB)}) is deleted.`, before, wayBack);
     }
     return requestedLoss(
       "writes",
@@ -124,7 +121,7 @@ export function instanceTaskLosses(
     const { notes = [] } = params as { readonly notes?: readonly string[] };
     if (replacement !== null)
       return [
-        dataLoss(`${replacement} of instance ${name}. ${retention(instance)}`),
+        retainedLoss(`${replacement} of instance ${name}.`, instance),
         ...notes.map((note) => dataLoss(`Instance ${name}: ${note}.`)),
         ...(desired === "up" ? [uptimeLoss(`Instance ${name} is down while it restarts.`)] : []),
       ];
@@ -184,9 +181,7 @@ function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
   const erased = disks.length === 0 ? "directory" : "first disk and the directory";
   const others = disks.length > 1 ? " Its other disks are kept." : "";
   const wayBack = `run ${restoreCommand(name, retainedEntryOf(before))}`;
-  return dataLoss(
-    `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(before, wayBack)}`,
-  );
+  return retainedLoss(`The reinstall erases the ${erased} of instance ${name}.${others}`, before, wayBack);
 }
 
 function replicaLosses(state: State, { name, replica }: Instance, { replica: next }: Instance): Loss[] {
@@ -211,9 +206,14 @@ function contentOf(disks: Instance["disks"]): string {
   return disks.length === 1 ? `its disk (${size})` : `its ${disks.length} disks (${size})`;
 }
 
-function retention(instance: Instance, wayBack?: string): string {
-  if (DISK_TEMPLATES[instance.diskTemplate].inVolumes) return "The previous data is not kept.";
-  return `The previous files stay on the host for a day, if there is free space.${wayBack === undefined ? "" : `${WAY_BACK} ${wayBack}.`}`;
+/** Adds to a loss of files whether they are retained. The way to get them back is no part of its identity. */
+function retainedLoss(what: string, instance: Instance, wayBack?: string): Loss {
+  if (DISK_TEMPLATES[instance.diskTemplate].inVolumes)
+    return dataLoss(`${what} The previous data is not kept.`);
+  const text = `${what} The previous files stay on the host for a day, if there is free space.`;
+  return wayBack === undefined
+    ? dataLoss(text)
+    : identifiedBy(dataLoss(`${text} To get them back, ${wayBack}.`), text);
 }
 
 function restoreCommand(instance: string, id: string, disk?: string): string {

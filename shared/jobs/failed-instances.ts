@@ -1,9 +1,5 @@
-import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-
-/** The subject of the error with which a job stops waiting for a standalone instance's health. */
-export const readinessSubject = (name: string): string => `make ${name} ready`;
 
 /** Returns the instances whose output may explain why a job has failed. `host` is a peer ID. */
 export function failedInstancesOf(state: Readonly<RegistryState>, { status, ops }: Job) {
@@ -15,9 +11,11 @@ export function failedInstancesOf(state: Readonly<RegistryState>, { status, ops 
       own === action && failedInstance ? [{ ...failedInstance, release: number }] : [],
     );
   const standalone = ops.flatMap(({ error }) => {
-    const subject = error?.kind === "change_refused" ? error.facts.what : "";
-    const { name = "", uuid, host } = instanceNamed(state, subject.split(" ")[1] ?? "") ?? {};
-    return uuid && host && subject === readinessSubject(name) ? [{ name, uuid, host, release: null }] : [];
+    const uuid = error?.kind === "change_refused" ? error.facts.instance : undefined;
+    const instance = state.instances.get(uuid ?? "");
+    return instance?.host
+      ? { name: instance.name, uuid: instance.uuid, host: instance.host, release: null }
+      : [];
   });
   return [...ofReleases, ...standalone];
 }

@@ -8,7 +8,6 @@ import { forecastJob } from "#shared/planner/data-loss-forecast.ts";
 import type { PlanningContext } from "#shared/planner/job-planner.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { cloneState } from "#shared/registry/state-transaction.ts";
-import { isGroupDowntime } from "#shared/scaling-groups/release-downtime.ts";
 
 import { restartJob } from "./group-jobs.ts";
 
@@ -66,5 +65,5 @@ function* groupDowntime(planning: PlanningContext, id: string): Steps<string | n
   // A forecast stores nothing, so any unused ID will do for its action.
   const job = restartJob({ action: id, cause: "RPC Request", inputs: {} }, group);
   const { losses } = yield* forecastJob(planning, job, NO_REPORTS);
-  return losses.find(isGroupDowntime)?.text ?? null;
+  return losses.find(({ isGroupDowntime }) => isGroupDowntime)?.text ?? null;
 }

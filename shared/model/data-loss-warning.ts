@@ -12,6 +12,8 @@ export const Loss = Type.Object({
 export type Loss = Readonly<Static<typeof Loss>> & {
   /** What a confirmation of the loss is bound to, if not to `text`; to nothing if empty. Never sent. */
   readonly identity?: readonly unknown[];
+  /** Set for the downtime of a whole scaling group, unlike the restart of one of its instances. Never sent. */
+  readonly isGroupDowntime?: true;
 };
 
 export function requestedLoss(of: Loss["of"], text: string): Loss {

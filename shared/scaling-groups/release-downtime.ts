@@ -16,11 +16,6 @@ import { groupSpecOf } from "./reconciler/group-spec.ts";
 
 // Finds the releases that leave a scaling group without a running instance for a while.
 
-const DOWNTIME = "Downtime: scaling group";
-
-/** Whether a loss is the downtime of a whole group, rather than the restart of one of its instances. */
-export const isGroupDowntime = ({ text }: Loss): boolean => text.startsWith(DOWNTIME);
-
 /** A group as it is before a forecast's commands. */
 interface StoppingGroup {
   readonly old: ReconciledGroup;
@@ -73,6 +68,6 @@ export function releaseDowntime(after: ClusterView, { old, nodes, hasDisks }: St
       ? "Its only instance stops before the new one starts"
       : "With this `update.batch`, all its instances stop before new ones start";
   const effect = isBalanced(registry, group) ? ", and its requests fail" : "";
-  const text = `${DOWNTIME} ${group.name} is down until the release is ready${effect}. ${order}, because ${cause}.`;
-  return [requestedLoss("uptime", text)];
+  const text = `Downtime: scaling group ${group.name} is down until the release is ready${effect}. ${order}, because ${cause}.`;
+  return [{ ...requestedLoss("uptime", text), isGroupDowntime: true }];
 }

@@ -122,6 +122,6 @@ function changesOf(release: Release): string[] {
     return names.length === 0 ? [] : `${noun}${names.length === 1 ? "" : "s"} ${formatList(names)} changed`;
   });
   const others = changes.filter(({ field }) => !Object.keys(NAMED_ONLY).some((map) => isIn(map, field)));
-  const texts = describeReleaseChanges({ ...release, changes: others.length === 0 ? null : others });
-  return [...texts.map((text) => text.replace(" -> ", " → ")), ...named];
+  const texts = describeReleaseChanges({ ...release, changes: others.length === 0 ? null : others }, "→");
+  return [...texts, ...named];
 }

@@ -81,7 +81,7 @@ export function reportOf({ cluster, losses, changes = [] }: Outcome): Losses {
     .filter((loss) => needsConfirmation(loss) && loss.identity?.length !== 0)
     .map(({ needs_force, text, identity = text }) => JSON.stringify([needs_force, identity]));
   return {
-    losses: losses.map(({ identity: _identity, ...loss }) => loss),
+    losses: losses.map(({ of, text, needs_force }) => ({ of, text, needs_force })),
     ...(cluster && { cluster: cluster.name }),
     digest: hash("sha256", JSON.stringify([cluster?.id, confirmed.toSorted(), changes])),
   };

@@ -7,6 +7,7 @@ import PQueue from "p-queue";
 import { type BackupOrigin, packBackup, type PackedBackup, unpackBackup } from "./serialization.ts";
 import { verifyBackup } from "./verify.ts";
 import { syncDirectory, writeSynced } from "#agent/lib/files/atomic-write.ts";
+import { pathError } from "#agent/lib/path-error.ts";
 import type { BackupFile, BackupHealth, Backups } from "#agent/ports/registry-backup.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
@@ -275,13 +276,4 @@ async function exists(path: string): Promise<boolean> {
 
 function unusableBackupError(path: string, problem: string): AppError {
   return new AppError("config_error", { field: FIELD, rule: `${path} ${problem}` });
-}
-
-function pathError(path: string, error: unknown, advice: string): AppError {
-  const text = errorMessage(error);
-  // Strip the system call and path from `EACCES: permission denied, open '/x/y'`; the path is reported separately.
-  const cause = text.replace(/, \w+ '.*$/s, "");
-  const errno = errorCode(error);
-  const facts = { path, cause, ...(errno === null ? {} : { errno }) };
-  return new AppError("path_error", facts, `${path}: ${cause}; ${advice}`);
 }

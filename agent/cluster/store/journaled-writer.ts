@@ -8,9 +8,8 @@ import { bytesOf, Journal, JOURNALED_BYTES_MAX, type JournalGeneration } from ".
 import { KEYS, parseKeyNumber, numberedKey, prefixRange } from "./key-layout.ts";
 import { REJOIN_ADVICE, decodeJsonRecord, encodeRecord } from "./checksummed-record.ts";
 import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
-import { AppError } from "#shared/errors/app-error.ts";
+import { pathError } from "#agent/lib/path-error.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
 
 // Writes that must be durable before they are acknowledged go to the journal (agent/cluster/store/write-ahead-journal.ts) first and are
 // flushed to LevelDB later in groups. Opening the store replays the journal. Each flush is synced too: after LevelDB
@@ -314,7 +313,7 @@ async function openJournal(path: string, generation: JournalGeneration | null): 
     if (generation === null) return await Journal.create(path);
   } catch (error) {
     if (isDiskFullError(error)) throw error;
-    throw new AppError("path_error", { path, cause: errorMessage(error) });
+    throw pathError(path, error);
   }
   throw new StoreDamaged(`the store's journal ${path} is missing`, REJOIN_ADVICE);
 }

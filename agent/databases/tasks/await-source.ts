@@ -58,7 +58,7 @@ export async function awaitSource({ params, signal, appendLog }: HostTask, parts
       until === "final"
         ? {
             what: `cut over from ${source.address}`,
-            reason: reason.includes("--force") ? reason : `${reason}; --force cuts over regardless`,
+            reason: `${reason}; --force cuts over regardless`,
           }
         : { what: `follow ${source.address}`, reason },
     );

@@ -72,7 +72,11 @@ export class BackupDirectory {
       if (missing === null) await rmdir(await mkdtemp(join(await this.nearestExisting(), ".muster-probe-")));
       return missing;
     } catch (error) {
-      return `the agent cannot write to ${this.#path} (${(error as NodeJS.ErrnoException).code})`;
+      const { code } = error as NodeJS.ErrnoException;
+      const problem = `the agent cannot write to ${this.#path} (${code})`;
+      return code === "EROFS"
+        ? `${problem}; root can allow it with \`ReadWritePaths=${this.#path}\` in a drop-in for muster.service`
+        : problem;
     }
   }
 

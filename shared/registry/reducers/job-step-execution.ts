@@ -135,7 +135,7 @@ function runStep(context: JobContext, job: Job, step: JobStep): StepOutcome {
       const reason = unsatisfiableReason(context.state, step.conditions);
       return reason === null
         ? { kind: "waits", step }
-        : { kind: "failed", error: jobAbandonedError(job, reason) };
+        : { kind: "failed", error: jobAbandonedError(job, reason, "failed") };
     }
     case "hosts":
       return job.dryRun ? { kind: "done" } : collectTaskOutcomes(context.state, job, step);
@@ -210,8 +210,12 @@ export function failJob(job: Job, opIndex: number, error: Refusal, at: EpochMs):
   return withOp(all, opIndex, { ...(all.ops[opIndex] as JobOp), error });
 }
 
-export function jobAbandonedError({ id }: Pick<Job, "id">, reason: string): Refusal {
-  return { kind: "change_refused", facts: { what: `finish job ${id}`, reason } };
+export function jobAbandonedError(
+  { id }: Pick<Job, "id">,
+  reason: string,
+  wait?: "timed_out" | "failed",
+): Refusal {
+  return { kind: "change_refused", facts: { what: `finish job ${id}`, reason, ...(wait && { wait }) } };
 }
 
 export function appendJobLog(job: Job, op: number, texts: readonly string[], at: EpochMs): Job {

@@ -392,7 +392,7 @@ function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
   if (step.do === "pause" || (step.do === "until" && step.lenient === true))
     return withoutStep(endPhase(job, entry.at));
   if (step.do !== "hosts") {
-    const error = jobAbandonedError(job, "what it waited for has not come about in time");
+    const error = jobAbandonedError(job, "what it waited for has not come about in time", "timed_out");
     return abort(context, job, opIndex, error);
   }
   const timeoutOutcome = (peer: MemberId): TaskOutcome => {

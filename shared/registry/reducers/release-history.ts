@@ -2,7 +2,6 @@ import { ALL_RELEASES_CHARS_MAX, RELEASES_MAX } from "#shared/registry/limits.ts
 import { releaseOf, type ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { contentOf, isSameContent, releaseId } from "#shared/registry/queries/release-content.ts";
 import { storedReleasesOf } from "#shared/registry/queries/releases.ts";
-import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupRelease, ReleaseCause } from "#shared/registry/records/group-release.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -45,7 +44,10 @@ export function recordScriptedRelease(
   );
 }
 
-export type RolloutEnd = "settled" | "abandoned" | { readonly failure: string };
+export type RolloutEnd =
+  | "settled"
+  | "abandoned"
+  | { readonly failure: string; readonly failedNode: string | undefined };
 
 /** Records what a step of the reconciler that ends a wait means for the newest release. */
 export function recordRolloutEnd(
@@ -65,7 +67,7 @@ export function recordRolloutEnd(
     const end =
       how === "abandoned"
         ? ({ status: "canceled" } as const)
-        : ({ status: "failed", ...how, ...failedInstanceOf(state, id, how.failure) } as const);
+        : ({ status: "failed", failure: how.failure, ...failedInstanceOf(state, how.failedNode) } as const);
     return [...history.slice(0, -1), { ...newest, ...end, endedAt: entry.at }];
   });
 }
@@ -120,10 +122,8 @@ function statusAfter({ cause, restores }: GroupRelease, replaced?: GroupRelease)
   return isUndone ? "rolled_back" : "superseded";
 }
 
-/** The reconciler begins a failure with the name of the node that has caused it. */
-function failedInstanceOf(state: RegistryState, group: string, failure: string) {
-  const node = nodesOfCluster(state, group).find(({ name }) => failure.startsWith(`${name}: `));
-  const instance = state.instances.get(node?.instance ?? "");
+function failedInstanceOf(state: RegistryState, node = "") {
+  const instance = state.instances.get(state.groupNodes.get(node)?.instance ?? "");
   const host = instance?.host ?? instance?.former;
   return instance && host ? { failedInstance: { name: instance.name, uuid: instance.uuid, host } } : {};
 }

@@ -73,10 +73,16 @@ const step = rule(
     detail: Type.Optional(Text),
     /** Why the change that jobs wait for has failed. */
     failure: Type.Optional(Text),
+    /** The node that has caused the failure. */
+    failedNode: Type.Optional(Uuid),
     /** The waiting actions whose jobs have ended, by being canceled for example. */
     abandoned: Type.Optional(Type.Array(Uuid, { maxItems: JOBS_LIVE_MAX })),
   },
-  (state, { id, revision, commands, template, reason, detail = "", failure, abandoned }, entry) => {
+  (
+    state,
+    { id, revision, commands, template, reason, detail = "", failure, failedNode, abandoned },
+    entry,
+  ) => {
     const before = changeableGroup(state, id);
     if ("ok" in before) return before;
     if (before.desiredState.revision !== revision) return stalePlan(id);
@@ -100,7 +106,7 @@ const step = rule(
       ...putGroup(state, next, entry),
     ];
     if (abandoned !== undefined) return done(end(abandon(group, abandoned), "abandoned"));
-    if (failure !== undefined) return done(end(fail(group, failure), { failure }));
+    if (failure !== undefined) return done(end(fail(group, failure), { failure, failedNode }));
     return done([...end(settle(state, group), "settled"), ...removeUnusedSpecs(state, id)]);
   },
 );

@@ -32,7 +32,7 @@ export function nextStep(
   const template = typeof found === "string" ? null : found;
   const spec = { ...groupSpecOf(view.registry, group, { template, nodes }), ...overrides };
   const states = nodes.map((node) => describe(node, spec));
-  const { commands, reason, detail, failure } = reconcileGroup(
+  const { commands, reason, detail, failure, failedNode } = reconcileGroup(
     spec,
     states,
     new GroupPlacement(view, group, nodes, spreadsTo),
@@ -45,6 +45,7 @@ export function nextStep(
     ...(creates && template !== null && { template }),
     ...(detail !== undefined && { detail: clipped(detail) }),
     ...(failure !== undefined && { failure: clipped(failure) }),
+    ...(failedNode !== undefined && { failedNode }),
   };
 }
 

@@ -91,6 +91,8 @@ export interface GroupStep {
   readonly detail?: string;
   /** Why the awaited change has failed. */
   readonly failure?: string;
+  /** The ID of the node that has caused the failure. */
+  readonly failedNode?: string;
 }
 
 export function reconcileGroup(
@@ -106,16 +108,16 @@ export function reconcileGroup(
     ),
   );
   const { kept, outgoing, surplus } = divide(spec, live, placement);
+  const failedBy = ({ id, name }: NodeState, why: string): GroupStep => ({
+    commands: [],
+    reason: reasonOf(spec, live),
+    failure: `${name}: ${why}`,
+    failedNode: id,
+  });
   const culprit = kept.find(failsChange);
-  if (culprit !== undefined)
-    return { commands: [], reason: reasonOf(spec, live), failure: `${culprit.name}: ${culprit.failure}` };
+  if (culprit !== undefined) return failedBy(culprit, culprit.failure);
   const unprepared = spec.surges ? undefined : kept.find(({ nextImage }) => nextImage?.failure);
-  if (unprepared !== undefined)
-    return {
-      commands: [],
-      reason: reasonOf(spec, live),
-      failure: `${unprepared.name}: ${unprepared.nextImage?.failure}`,
-    };
+  if (unprepared?.nextImage !== undefined) return failedBy(unprepared, unprepared.nextImage.failure);
 
   const missing = spec.size - kept.length;
   const present = nodes.filter((one) => one.phase !== "deleting" || !isHostDown(one));

@@ -62,7 +62,9 @@ test.runIf(process.getuid?.() === 0)(
       file,
       JSON.stringify({ instances: { shop: { image: "site", https, health, tags: ["a"] } } }),
     );
-    expect(await run(`apply -f ${file} --yes`)).toContain("cannot make shop ready: its health check fails");
+    const failure = await run(`apply -f ${file} --yes`);
+    expect(failure).toContain("cannot make shop ready: its health check fails");
+    expect(failure).toMatch(/The last output of shop|shop has printed nothing/);
 
     const patch = (body: object) =>
       agent.call("/muster/v1/instances/shop", { method: "PATCH", body, auth: AUTH });

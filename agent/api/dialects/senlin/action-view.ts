@@ -150,11 +150,10 @@ function reasonOf({ id, name, status, job }: Action): string {
   const refusal = job.ops[0]?.error ?? null;
   if (refusal === null) return "";
   const error = AppError.of(refusal);
-  // An update waits for its nodes to run, so a node in error status means that it failed.
-  if (isKind(error, "change_refused") && error.facts.reason.endsWith("has status error"))
-    return "Failed in updating nodes.";
-  const isTimeout = isKind(error, "change_refused") && error.facts.reason.endsWith("come about in time");
-  return isTimeout ? `${name} [${id.slice(0, 8)}] timeout` : error.message;
+  const wait = isKind(error, "change_refused") ? error.facts.wait : undefined;
+  // An update waits for its nodes to run, and fails if one gets the status `error`.
+  if (wait === "failed" && name === "CLUSTER_UPDATE") return "Failed in updating nodes.";
+  return wait === "timed_out" ? `${name} [${id.slice(0, 8)}] timeout` : error.message;
 }
 
 /** Returns a name such as `attach_policy_7d85…`, from the action type and target id. */

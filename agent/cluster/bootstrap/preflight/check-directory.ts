@@ -4,8 +4,8 @@ import { dirname, join, resolve } from "node:path";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { pathError } from "#agent/lib/path-error.ts";
 import type { CheckDirectory } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** Minimum free disk space; the registry log alone needs this much. */
@@ -80,17 +80,8 @@ async function withPathError<T>(path: string, work: () => Promise<T>): Promise<T
   try {
     return await work();
   } catch (error) {
-    const errno = errorCode(error);
-    const advice = ADVICE_BY_ERRNO[errno ?? ""] ?? "choose another path";
-    const facts = { path, cause: causeOf(error), ...(errno === null ? {} : { errno }) };
-    throw new AppError("path_error", facts, `${path}: ${facts.cause}; ${advice}`);
+    throw pathError(path, error, ADVICE_BY_ERRNO[errorCode(error) ?? ""] ?? "choose another path");
   }
-}
-
-function causeOf(error: unknown): string {
-  if (!(error instanceof Error)) return String(error);
-  // Strip the system call and path from `EACCES: permission denied, mkdir '/x/y'`; the message already has the path.
-  return error.message.replace(/, \w+ '.*$/s, "");
 }
 
 const PERMISSION_ADVICE = "make the directory writable by the agent's user, or choose another path";

@@ -2,9 +2,15 @@ import { createServer, type Server } from "node:net";
 
 import { expect, test } from "vitest";
 
+import { pathError } from "#agent/lib/path-error.ts";
 import { explainFailure } from "#agent/wiring/explain-failure.ts";
 import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+
+const DENIED = Object.assign(new Error("EACCES: permission denied, mkdir '/x'"), {
+  code: "EACCES",
+  errno: -13,
+});
 
 function listen(server: Server, port: number, address: string): Promise<Error | number> {
   return new Promise((resolve) => {
@@ -51,16 +57,14 @@ test("explains a failed store write", () => {
 });
 
 test("explains a permission error on the data directory", () => {
-  const cause = "EACCES: permission denied, mkdir '/var/lib/muster'";
-  const sentence = explainFailure(new AppError("path_error", { path: "/var/lib/muster", cause }));
+  const sentence = explainFailure(pathError("/var/lib/muster", DENIED));
   expect(sentence).toMatch(/^\/var\/lib\/muster: permission denied; run as .* --data-dir/);
 });
 
 test("suggests muster config check for permission errors of a service", () => {
   const asService = true;
   const hint = "; `muster config check` lists the permissions that the service needs";
-  const cause = "EACCES: permission denied, mkdir '/srv/muster'";
-  const directory = new AppError("path_error", { path: "/srv/muster", cause });
+  const directory = pathError("/srv/muster", DENIED);
   expect(explainFailure(directory, { asService })).toBe(`/srv/muster: permission denied${hint}`);
   const port = new AppError("config_error", {
     field: "mesh_listen",
