@@ -1,4 +1,5 @@
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
+import { describeExit, type ProcessExit } from "#agent/host/supervision/process-exit.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { EngineDriver } from "./engines/engine-hosting-interface.ts";
 
@@ -49,18 +50,12 @@ export function extractLogErrors(output: string): string {
   return errors.join("; ").slice(0, CHARS_MAX);
 }
 
-/** Words the supervisor's exit reason: a signal, an exit code, `ended` if unknown, or the error of a failed start. */
-function describeCause(reason: string): string {
-  if (/^SIG[A-Z\d]+$/.test(reason)) return `killed by ${reason}`;
-  return reason === "ended" ? "the process exited" : reason.replace(/^exit code /, "exited with code ");
-}
-
 /** Holds the reason why a database process exited, until the database responds again. */
 export class ExitReason {
   readonly #directory: string;
   readonly #log: Log;
   readonly #causesIn: EngineDriver["exitCausesIn"];
-  #reason: string | null = null;
+  #exit: ProcessExit | null = null;
   #exits = 0;
 
   constructor(directory: string, log: Log, causesIn?: EngineDriver["exitCausesIn"]) {
@@ -69,25 +64,25 @@ export class ExitReason {
     this.#log = log;
   }
 
-  record(reason: string): void {
-    this.#reason = reason;
+  record(exit: ProcessExit): void {
+    this.#exit = exit;
     this.#exits += 1;
-    void this.#logOutput(reason);
+    void this.#logOutput(describeExit(exit));
   }
 
   clear(): void {
-    this.#reason = null;
+    this.#exit = null;
     this.#exits = 0;
   }
 
   /** Describes the exit for a status line, which never quotes the engine's log. */
   async describe(): Promise<string | null> {
-    const reason = this.#reason;
-    if (reason === null) return null;
+    const exit = this.#exit;
+    if (exit === null) return null;
     // A process that was killed from outside logged nothing about the cause.
-    const errors = reason === "SIGKILL" ? "" : await this.#readErrors();
+    const errors = exit.type === "signal" && exit.signal === "SIGKILL" ? "" : await this.#readErrors();
     const diagnosis = DIAGNOSES.find(([pattern]) => pattern.test(errors))?.[1];
-    const cause = describeCause(reason);
+    const cause = describeExit(exit);
     const state = this.#exits >= CRASH_LOOP_EXITS ? `crash-looping, ${cause}` : cause;
     return diagnosis === undefined ? state : `${state} (${diagnosis})`;
   }

@@ -198,8 +198,8 @@ export class Database implements AsyncDisposable {
       retain: async (...args) => (await ready.promise).#reinitializer.retain(...args),
       watcher: {
         started: () => void ready.promise.then((one) => one.#onProcessStart()),
-        ended: (reason) => {
-          exitReason.record(reason);
+        ended: (exit) => {
+          exitReason.record(exit);
           void ready.promise.then((one) => one.#loop.wake({ type: "exited" }));
         },
       },

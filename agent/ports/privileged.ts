@@ -5,8 +5,11 @@ export const SECRETS_MOUNT_POINT = "/run/secrets";
 /** The directory with a unit's pipes `STOP` and `CONT`. Closing the last write end of one sends the unit that signal. */
 export const signalPipesOf = (unit: string): string => `/run/muster-signals/${unit}`;
 
-/** The exit status of a unit that was restarted through systemd, whatever its program's exit code. */
-export const UNIT_RESTARTED = "its systemd unit was restarted";
+export type UnitExit =
+  | { readonly type: "code"; readonly code: number }
+  | { readonly type: "signal"; readonly signal: string }
+  /** The unit was restarted through systemd, whatever its program's exit code. */
+  | { readonly type: "restarted" };
 
 /** A directory owned by the agent's user that a workload may write to. */
 export interface SharedDirectory {
@@ -328,7 +331,8 @@ export interface PrivilegedResponse {
   readonly error?: string;
   /** Id of the process that was started or is still running. */
   readonly pid?: number;
-  /** Human-readable exit status. */
+  readonly exit?: UnitExit;
+  /** `exit` for a 0.6.0 agent, which uses this helper from the unpacking of the package until its restart. */
   readonly ended?: string;
   /** Set if the unit ended because the kernel killed one of its processes for lack of memory. */
   readonly isOutOfMemory?: true;

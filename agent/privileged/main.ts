@@ -4,7 +4,6 @@ import { readFile } from "node:fs/promises";
 import { promisify } from "node:util";
 
 import {
-  UNIT_RESTARTED,
   type StreamingRequest,
   type LvmRequest,
   type PrivilegedResponse,
@@ -31,7 +30,7 @@ import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
 import { createSignalPipes, removeSignalPipes } from "./signal-pipes.ts";
 import { createStage, stageSecrets, stageUserEntry } from "./unit-bind-mount-staging.ts";
-import { exitCauseOf, exitTimeOf, isActive, stateOf, wasRestarted } from "./unit-state.ts";
+import { endedOf, exitOf, exitTimeOf, isActive, stateOf, wasRestarted } from "./unit-state.ts";
 import { tapCommands } from "./tap-devices.ts";
 import {
   fenceArguments,
@@ -209,8 +208,10 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         throw error;
       });
       const [output = "", cursor] = stdout.slice(-OUTPUT_CHARS_MAX).split(/-- cursor: (\S+)\n$/);
+      const exit = (await wasRestarted(service, state)) ? ({ type: "restarted" } as const) : exitOf(state);
       return {
-        ended: (await wasRestarted(service, state)) ? UNIT_RESTARTED : exitCauseOf(state),
+        exit,
+        ended: endedOf(exit),
         pid: Number(state["MainPID"]),
         output,
         ...(cursor !== undefined && { cursor }),

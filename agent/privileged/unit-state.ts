@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 
-import type { PrivilegedResponse } from "#agent/ports/privileged.ts";
+import type { PrivilegedResponse, UnitExit } from "#agent/ports/privileged.ts";
 
 const run = promisify(execFile);
 
@@ -47,13 +47,19 @@ export async function wasRestarted(service: string, { Job, Result }: State): Pro
   return /\s(?:re)?start\s/.test(stdout) || (await stateOf(service))["Result"] === "resources";
 }
 
-/** Describes how a unit exited. systemd reports signal numbers and exit codes in the same field. */
-export function exitCauseOf({ ExecMainCode, ExecMainStatus }: State): string {
+/** systemd reports signal numbers and exit codes in the same field. */
+export function exitOf({ ExecMainCode, ExecMainStatus }: State): UnitExit {
   const signals = Object.entries(constants.signals);
   const [signal] = signals.find(([, number]) => number === Number(ExecMainStatus)) ?? [];
   return signal !== undefined && ["2", "3"].includes(ExecMainCode ?? "")
-    ? signal
-    : `exit code ${ExecMainStatus}`;
+    ? { type: "signal", signal }
+    : { type: "code", code: Number(ExecMainStatus) };
+}
+
+/** Returns `ended` of a `PrivilegedResponse`. */
+export function endedOf(exit: UnitExit): string {
+  if (exit.type === "restarted") return "its systemd unit was restarted";
+  return exit.type === "signal" ? exit.signal : `exit code ${exit.code}`;
 }
 
 /** Converts systemd's exit timestamp from monotonic microseconds to wall-clock time. */

@@ -33,7 +33,11 @@ export class FakeSystemdUnits implements Disposable {
       case "take":
         return pid === undefined ? {} : { pid };
       case "tell":
-        return { ended: "exit code 0", ...unit?.ended, output: unit ? readFileSync(unit.log, "utf8") : "" };
+        return {
+          exit: { type: "code", code: 0 },
+          ...unit?.ended,
+          output: unit ? readFileSync(unit.log, "utf8") : "",
+        };
       case "note":
         if (unit !== undefined) appendFileSync(unit.log, `${order.line}\n`);
         return {};
@@ -61,7 +65,10 @@ export class FakeSystemdUnits implements Disposable {
     });
     const started: Unit = { pid: child.pid ?? 0, log, ended: null };
     child.once("exit", (code, signal) => {
-      started.ended = { ended: signal ?? `exit code ${code}`, at: Date.now() };
+      started.ended = {
+        exit: signal === null ? { type: "code", code: code ?? 0 } : { type: "signal", signal },
+        at: Date.now(),
+      };
     });
     this.#units.set(unit, started);
     return started.pid;

@@ -3,14 +3,10 @@ import { mkdir, stat, utimes } from "node:fs/promises";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import {
-  UNIT_RESTARTED,
-  type OwnService,
-  type PrivilegedResponse,
-  type StartUnitRequest,
-} from "#agent/ports/privileged.ts";
+import { type OwnService, type PrivilegedResponse, type StartUnitRequest } from "#agent/ports/privileged.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { ownServiceName } from "#agent/lib/own-service-name.ts";
+import { ExitedAtOnce, type ProcessExit } from "./process-exit.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
 import { whyNotShareable, type IsolationTrial } from "./unit-isolation-fallback.ts";
 import { rotateOutput, openOutput, outputLogPath } from "./output-log.ts";
@@ -42,8 +38,8 @@ export interface RunningProcess {
   readonly pid: number;
   /** The process's own systemd unit, if it has one. */
   readonly unit: string | null;
-  /** Resolves when the process exits, with a human-readable reason. */
-  readonly ended: Promise<string>;
+  /** Resolves when the process exits. */
+  readonly ended: Promise<ProcessExit>;
 }
 
 interface Deps {
@@ -79,26 +75,27 @@ async function waitForExit(
   identity: ProcessIdentity,
   { clock, privileged }: Deps,
   signal: AbortSignal,
-): Promise<string> {
+): Promise<ProcessExit> {
   while (isAlive(identity)) await clock.sleep(POLL_INTERVAL_MS, signal);
   const { unit, pid } = identity;
   return unit === undefined || privileged === null
-    ? "ended"
-    : (await collectUnitExit(directory, { unit, pid }, privileged)).cause;
+    ? { type: "unknown" }
+    : (await collectUnitExit(directory, { unit, pid }, privileged)).exit;
 }
 
-/** Returns a unit's exit reason, and saves its output to the usual log file with the exit time as mtime. */
+/** Returns a unit's exit, and saves its output to the usual log file with the exit time as mtime. */
 export async function collectUnitExit(
   directory: string,
   { unit, pid: exited }: { readonly unit: string; readonly pid: number },
   privileged: Privileged,
-): Promise<{ readonly cause: string; readonly isOutOfMemory: boolean }> {
-  const exit = await privileged({ do: "tell", unit });
-  const { ended = "ended", output = "", at = Date.now(), pid = 0, isOutOfMemory = false } = exit;
+): Promise<{ readonly exit: ProcessExit; readonly isOutOfMemory: boolean }> {
+  const response = await privileged({ do: "tell", unit });
+  const { exit, output = "", at = Date.now(), pid = 0, isOutOfMemory = false } = response;
   await writeFileAtomic(outputLogPath(directory), output, 0o600);
   await utimes(outputLogPath(directory), at / 1000, at / 1000);
   // A restart through systemd can succeed right after the unit's first start.
-  return { cause: pid === 0 || pid === exited ? ended : UNIT_RESTARTED, isOutOfMemory };
+  if (pid !== 0 && pid !== exited) return { exit: { type: "restarted" }, isOutOfMemory };
+  return { exit: exit ?? { type: "unknown" }, isOutOfMemory };
 }
 
 /** Returns why a command cannot be isolated although the root helper is present, or null. Creates its directory. */
@@ -191,7 +188,7 @@ async function followUnit(
 ): Promise<RunningProcess> {
   const identity = identify(pid);
   if (identity === null)
-    throw new Error((await collectUnitExit(workDir, { unit, pid }, deps.privileged)).cause);
+    throw new ExitedAtOnce((await collectUnitExit(workDir, { unit, pid }, deps.privileged)).exit);
   const known = { ...identity, unit };
   writePidFile(workDir, known);
   return { pid, unit, ended: waitForExit(workDir, known, deps, signal) };
@@ -214,13 +211,15 @@ async function startAsAgentUser(
     env: childEnvironment("hosted", { HOME: workDir }),
   });
   child.unref();
-  const ended = new Promise<string>((resolve, reject) => {
+  const ended = new Promise<ProcessExit>((resolve, reject) => {
     child.once("error", reject);
-    child.once("exit", (code, killedBy) => resolve(killedBy ?? `exit code ${code}`));
+    child.once("exit", (code, killedBy) =>
+      resolve(killedBy === null ? { type: "code", code: code ?? 0 } : { type: "signal", signal: killedBy }),
+    );
   });
   const { pid } = child;
   const identity = pid === undefined ? null : identify(pid);
-  if (pid === undefined || identity === null) throw new Error(await ended);
+  if (pid === undefined || identity === null) throw new ExitedAtOnce(await ended);
   try {
     writePidFile(workDir, identity);
   } catch (error) {

@@ -4,7 +4,7 @@ import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { OWN_SERVICES, type UnitSignal } from "#agent/ports/privileged.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
+import { describeExit, exitOfFailedStart, type ProcessExit } from "./process-exit.ts";
 import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./process-identity.ts";
 import { rotateOutput } from "./output-log.ts";
 import { readOwnPidFile, removePidFile } from "./pid-file.ts";
@@ -34,7 +34,7 @@ export interface StopOptions {
 export interface ProcessWatcher {
   /** Called when a process is started or adopted. */
   readonly started?: () => void;
-  readonly ended?: (reason: string) => void;
+  readonly ended?: (exit: ProcessExit) => void;
 }
 
 /**
@@ -183,21 +183,21 @@ class SupervisedProcess implements AsyncDisposable {
     let exits = 0;
     while (!detached.aborted) {
       const fromMs = this.#deps.clock.monotonicMs();
-      const reason = await this.#runOnce(detached);
+      const exit = await this.#runOnce(detached);
       [this.pid, this.unit] = [null, null];
       if (detached.aborted) return;
-      this.command.trial?.ended(reason, { wasIsolated: this.whyNotIsolated === null });
-      this.#watcher.ended?.(reason);
+      this.command.trial?.ended(exit, { wasIsolated: this.whyNotIsolated === null });
+      this.#watcher.ended?.(exit);
       exits = consecutiveExits(exits, this.#deps.clock.monotonicMs() - fromMs);
       // systemd restarts a service without backoff, and the pid file must keep up.
       const delayMs = restartDelayMs(this.#isRestartedBySystemd ? 1 : exits);
-      this.#log.warn({ reason, delayMs }, "process exited and will be restarted");
+      this.#log.warn({ reason: describeExit(exit), delayMs }, "process exited and will be restarted");
       await this.#deps.clock.sleep(delayMs, detached).catch(() => {});
     }
   }
 
-  /** Starts or adopts the process, waits for it to exit, and returns the exit reason. */
-  async #runOnce(detached: AbortSignal): Promise<string> {
+  /** Starts or adopts the process, waits for it to exit, and returns its exit. */
+  async #runOnce(detached: AbortSignal): Promise<ProcessExit> {
     const over = new AbortController();
     try {
       const found = await adopt(this.command.workDir, this.#deps, detached);
@@ -220,7 +220,7 @@ class SupervisedProcess implements AsyncDisposable {
       this.#watcher.started?.();
       return await Promise.race([running.ended, aborted(detached, over.signal)]);
     } catch (error) {
-      return errorMessage(error);
+      return exitOfFailedStart(error);
     } finally {
       over.abort();
     }
@@ -242,9 +242,9 @@ class SupervisedProcess implements AsyncDisposable {
 }
 
 /** Resolves when `signal` aborts. A second abort signal, `over`, cancels the wait. */
-async function aborted(signal: AbortSignal, over: AbortSignal): Promise<string> {
+async function aborted(signal: AbortSignal, over: AbortSignal): Promise<ProcessExit> {
   if (!signal.aborted) await once(signal, "abort", { signal: over });
-  return "left";
+  return { type: "unknown" };
 }
 
 async function hasEnded(identity: ProcessIdentity, timeoutMs: number, clock: Clock): Promise<boolean> {

@@ -4,7 +4,8 @@ import { connect, type NetConnectOpts } from "node:net";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { UNIT_RESTARTED, type SharedDirectory } from "#agent/ports/privileged.ts";
+import type { SharedDirectory } from "#agent/ports/privileged.ts";
+import { describeExit, type ProcessExit } from "./process-exit.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { isSafeUnitPath } from "#shared/lib/file-path-checks.ts";
 
@@ -56,8 +57,8 @@ export class IsolationTrial {
     return this.#options.obstacle();
   }
 
-  ended(reason: string, { wasIsolated }: { readonly wasIsolated: boolean }): void {
-    this.#exit = wasIsolated && reason !== UNIT_RESTARTED ? reason : null;
+  ended(exit: ProcessExit, { wasIsolated }: { readonly wasIsolated: boolean }): void {
+    this.#exit = wasIsolated && exit.type !== "restarted" ? describeExit(exit) : null;
   }
 
   /** Monitors an isolated process. Returns false if it fails the trial and must be stopped. */

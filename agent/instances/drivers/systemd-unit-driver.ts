@@ -13,6 +13,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { FurtherPorts, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
 import type { InstanceUsage, ImageSetting } from "#agent/ports/instances.ts";
+import { describeExit } from "#agent/host/supervision/process-exit.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/host/supervision/process-identity.ts";
 import { whyNotShareable } from "#agent/host/supervision/unit-isolation-fallback.ts";
 import { readOutputTail, outputLogPath } from "#agent/host/supervision/output-log.ts";
@@ -36,7 +37,7 @@ import { resolveProgram, instanceEnvironment, ownVariables } from "./program-env
 import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
-import { SECRETS_MOUNT_POINT, UNIT_RESTARTED, type SharedDirectory } from "#agent/ports/privileged.ts";
+import { SECRETS_MOUNT_POINT, type SharedDirectory } from "#agent/ports/privileged.ts";
 import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
@@ -401,7 +402,7 @@ export class IsolatedDriver implements Runner {
     if (!isThisBoot(record.boot)) return { well: false, why: HOST_RESTARTED };
     const directory = join(this.#options.directory, uuid);
     const unit = { unit: unitOf(uuid), pid: record.pid };
-    const { cause: exitCause, isOutOfMemory } = await collectUnitExit(directory, unit, this.#deps.privileged);
+    const { exit, isOutOfMemory } = await collectUnitExit(directory, unit, this.#deps.privileged);
     if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "stopped on request" };
     const outputTail = await readOutputTail(directory);
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
@@ -409,10 +410,9 @@ export class IsolatedDriver implements Runner {
     const at = Math.round((await stat(outputLogPath(directory))).mtimeMs);
     if (isOutOfMemory || (await exists(this.#path(uuid, OUT_OF_MEMORY_MARKER))))
       return { well: false, why: outOfMemoryReason(record.memory), at, outputTail };
-    if (exitCause === UNIT_RESTARTED) return { well: false, why: exitCause, at, outputTail };
-    const [, code] = /^exit code (\d+)$/.exec(exitCause) ?? [];
-    if (code === undefined) return { well: false, why: `killed by ${exitCause}`, at, outputTail };
-    return { well: code === "0", why: `exited with code ${code}`, code: Number(code), at, outputTail };
+    const why = describeExit(exit);
+    if (exit.type !== "code") return { well: false, why, at, outputTail };
+    return { well: exit.code === 0, why, code: exit.code, at, outputTail };
   }
 
   /** Stands in for the memory controller, by the same measure as `ProcessDriver`. */

@@ -116,9 +116,9 @@ test("a process that exits is restarted with exponential backoff", async () => {
     expect(ends().length).toBeGreaterThanOrEqual(3);
   }, LONG);
   expect(ends().slice(0, 3)).toMatchObject([
-    { reason: "exit code 1", delayMs: 500 },
-    { reason: "exit code 1", delayMs: 1000 },
-    { reason: "exit code 1", delayMs: 2000 },
+    { reason: "exited with code 1", delayMs: 500 },
+    { reason: "exited with code 1", delayMs: 1000 },
+    { reason: "exited with code 1", delayMs: 2000 },
   ]);
 });
 
@@ -177,8 +177,9 @@ test("a process outlives an agent that is interrupted or killed", async () => {
 
 test("a process supervised by another live agent is not touched", async () => {
   const { child, pid } = await startAgent();
-  const reason = new Promise((ended) => supervisor.run({ command: FOREVER, workDir }, { ended }));
-  expect(await reason).toContain(`another agent (process ${child.pid}) runs a process in ${workDir}`);
+  const exit = new Promise((ended) => supervisor.run({ command: FOREVER, workDir }, { ended }));
+  const error = expect.stringContaining(`another agent (process ${child.pid}) runs a process in ${workDir}`);
+  expect(await exit).toEqual({ type: "not_started", error });
   await expect(supervisor.kill(workDir, { timeoutMs: 0 })).rejects.toThrow("another agent");
   expect(isRunning(pid)).toBe(true);
   child.kill("SIGKILL");

@@ -53,7 +53,7 @@ export class SimulatedSupervisor {
 
   #restart(): void {
     if (this.#watcher === null) return;
-    this.#watcher.ended?.("SIGKILL");
+    this.#watcher.ended?.({ type: "signal", signal: "SIGKILL" });
     this.#exits = consecutiveExits(this.#exits, this.#agent.clock.monotonicMs() - this.#startedMs);
     this.#startAfter(restartDelayMs(this.#exits));
   }

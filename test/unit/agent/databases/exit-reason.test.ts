@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 
 import { ExitReason, extractLogErrors } from "#agent/databases/exit-reason.ts";
 import { outputLogPath } from "#agent/host/supervision/output-log.ts";
+import type { ProcessExit } from "#agent/host/supervision/process-exit.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { exitCausesIn } from "#shared/databases/engines/postgres/server-log.ts";
 
@@ -49,13 +50,17 @@ wrong number of arguments
   expect(extractLogErrors(output)).toBe(expected);
 });
 
-test.each([
-  [["SIGKILL"], "Diskless rdb transfer, done reading from pipe", "killed by SIGKILL"],
-  [["SIGKILL"], "No space left on device", "killed by SIGKILL"],
-  [["exit code 1"], "an error that muster does not know", "exited with code 1"],
-  [["exit code 1"], "bind: Address already in use", "exited with code 1 (the port is in use)"],
-  [["exit code 1"], "XlogError: tx checksum mismatch", "exited with code 1 (a data file is corrupt)"],
-  [["ended", "ended", "SIGSEGV"], "", "crash-looping, killed by SIGSEGV"],
+const KILLED: ProcessExit = { type: "signal", signal: "SIGKILL" };
+const FAILED: ProcessExit = { type: "code", code: 1 };
+const UNKNOWN: ProcessExit = { type: "unknown" };
+
+test.each<[ProcessExit[], string, string]>([
+  [[KILLED], "Diskless rdb transfer, done reading from pipe", "killed by SIGKILL"],
+  [[KILLED], "No space left on device", "killed by SIGKILL"],
+  [[FAILED], "an error that muster does not know", "exited with code 1"],
+  [[FAILED], "bind: Address already in use", "exited with code 1 (the port is in use)"],
+  [[FAILED], "XlogError: tx checksum mismatch", "exited with code 1 (a data file is corrupt)"],
+  [[UNKNOWN, UNKNOWN, { type: "signal", signal: "SIGSEGV" }], "", "crash-looping, killed by SIGSEGV"],
 ])("the exits %j after the output %j are described as %j", async (exits, output, expected) => {
   await using dir = await mkdtempDisposable(join(tmpdir(), "muster-exit-"));
   await writeFile(outputLogPath(dir.path), `${output}\n`);
@@ -87,7 +92,7 @@ test.each([
     const log = lines.map((line) => `2027-01-04 23:00:00.000 UTC [7] ${line}\n`).join("");
     await writeFile(outputLogPath(dir.path), log);
     const reason = new ExitReason(dir.path, new RecordingLog(), exitCausesIn);
-    reason.record("exit code 1");
+    reason.record(FAILED);
     expect(await reason.describe()).toBe(`exited with code 1${expected}`);
     expect(exitCausesIn(log).join()).not.toContain("hidden");
   },

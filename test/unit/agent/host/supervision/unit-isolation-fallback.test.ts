@@ -29,9 +29,9 @@ function setUp() {
 test("a command that fails in a systemd unit runs without isolation for one start", async () => {
   const trial = setUp().create();
   expect(await trial.obstacle()).toBeNull();
-  trial.ended("exit code 1", { wasIsolated: true });
-  expect(await trial.obstacle()).toContain("exit code 1");
-  trial.ended("exit code 1", { wasIsolated: false });
+  trial.ended({ type: "code", code: 1 }, { wasIsolated: true });
+  expect(await trial.obstacle()).toContain("exited with code 1");
+  trial.ended({ type: "code", code: 1 }, { wasIsolated: false });
   expect(await trial.obstacle()).toBeNull();
 });
 
@@ -39,7 +39,7 @@ test("isolation is not retried for a command that is unreachable in a systemd un
   const { create, outcomeOf } = setUp();
   const trial = create();
   expect(await outcomeOf(trial)).toBe(false);
-  trial.ended("SIGTERM", { wasIsolated: false });
+  trial.ended({ type: "signal", signal: "SIGTERM" }, { wasIsolated: false });
   expect(await trial.obstacle()).toContain("could not connect");
 });
 
@@ -48,6 +48,6 @@ test("a command that has run isolated never falls back, also after the agent res
   await using _server = createServer((connection) => connection.destroy()).listen(socket);
   expect(await outcomeOf(create())).toBe(true);
   const later = create("its configuration has changed");
-  later.ended("exit code 1", { wasIsolated: true });
+  later.ended({ type: "code", code: 1 }, { wasIsolated: true });
   expect(await later.obstacle()).toBeNull();
 });
