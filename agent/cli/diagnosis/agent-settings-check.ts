@@ -80,7 +80,7 @@ export function settingsCheckCommand(config: Command): void {
     )
     .option("--config <file>", "settings file to check (default: /etc/muster/muster.json)")
     .action(async (options: { config?: string }) => {
-      const { settings, advice, dropIn } = await checkSettings(options.config);
+      const { settings, advice, dropIn } = await checkSettings(options.config, () => "the lines above");
       if (dropIn.length > 0) printLine(["[Service]", ...dropIn].join("\n"));
       if (advice.length > 0) throw new CliError(advice.join("; "));
       const unisolated = unisolatedEngines(settings);
@@ -92,11 +92,13 @@ export function settingsCheckCommand(config: Command): void {
     });
 }
 
+type NameLines = (lines: readonly string[]) => string;
+
 /**
  * Returns the remaining setup actions and the lines needed in a systemd drop-in. Rejects with `CliError` if the
- * settings are invalid.
+ * settings are invalid. `nameLines` says how the advice refers to those lines.
  */
-export async function checkSettings(file: string | undefined) {
+export async function checkSettings(file: string | undefined, nameLines: NameLines) {
   const settings = await loadEffectiveSettings(file);
   const permissions = await readUnitPermissions(UNIT);
   const requirements = unitRequirementsOf(settings);
@@ -110,7 +112,7 @@ export async function checkSettings(file: string | undefined) {
       : await checkBackupPath(backups, String(settings["data_dir"]))),
     ...(await checkGuestPrerequisites(settings.images ?? [], existsSync(ROOT_HELPER_SOCKET))),
     ...(await checkVolumePrerequisites(settings.volume_group, existsSync(ROOT_HELPER_SOCKET))),
-    ...(permissions === null ? [] : adviceFor(requirements, permissions)),
+    ...(permissions === null ? [] : adviceFor(requirements, permissions, nameLines)),
   ];
   return {
     settings,
@@ -144,11 +146,16 @@ function ownerOf(path: string): number | null {
   }
 }
 
-function adviceFor(requirements: UnitRequirements, permissions: UnitPermissions): readonly string[] {
+function adviceFor(
+  requirements: UnitRequirements,
+  permissions: UnitPermissions,
+  nameLines: NameLines,
+): readonly string[] {
   const advice: string[] = [];
-  if (missingDropInLines(requirements, permissions).length > 0) {
+  const lines = missingDropInLines(requirements, permissions);
+  if (lines.length > 0) {
     advice.push(
-      `the systemd service lacks permissions that these settings need; add the lines above to ${DROP_IN}, then run \`systemctl daemon-reload\``,
+      `the systemd service lacks permissions that these settings need; add ${nameLines(lines)} to ${DROP_IN}, then run \`systemctl daemon-reload\``,
     );
   }
   const absent = externalDirectories(requirements, permissions).filter(isAbsent);

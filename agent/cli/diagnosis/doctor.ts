@@ -55,7 +55,7 @@ async function agentFindings(target: Target, isLocal: boolean): Promise<readonly
 async function settingsFindings(file: string | undefined): Promise<readonly Finding[]> {
   const check = "settings";
   try {
-    const { advice, dropIn } = await checkSettings(file);
+    const { advice, dropIn } = await checkSettings(file, (lines) => lines.join(" "));
     if (advice.length === 0)
       return [
         {
@@ -65,7 +65,7 @@ async function settingsFindings(file: string | undefined): Promise<readonly Find
         },
       ];
     const remedy = `${dropIn.length === 0 ? "fix the problem, then" : "to print the lines to add,"} run \`muster config check\``;
-    return advice.map((text) => ({ check, text: text.replace("the lines above", dropIn.join(" ")), remedy }));
+    return advice.map((text) => ({ check, text, remedy }));
   } catch (error) {
     if (!(error instanceof CliError)) throw error;
     return [{ check, text: error.message, remedy: "fix the settings, then run `systemctl restart muster`" }];

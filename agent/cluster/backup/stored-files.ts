@@ -5,11 +5,11 @@ import { join } from "node:path";
 import { fetchBackup } from "#agent/lib/backup-store/download.ts";
 import { decrypt } from "#agent/lib/backup-store/encryption.ts";
 import { IS_ARCHIVED } from "#agent/lib/backup-store/file-check.ts";
+import { BucketError } from "#agent/lib/backup-store/s3-client.ts";
 import type { BackupKind, BackupSource } from "#agent/lib/backup-store/store-interface.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { reserveOf } from "#shared/instances/disk-space-reserve.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
 import { formatBytes } from "#shared/lib/human-readable-format.ts";
 import { ImageBackup, RegistryBackup } from "#shared/model/registry-backups.ts";
 import { ENCRYPTED_VERSION, type StoredBackup } from "#shared/model/stored-backups.ts";
@@ -73,7 +73,7 @@ export async function archivedImages(
     for (const { name, bytes } of files)
       await source.readChunk(id, name, Math.max(0, bytes - 1), signal).catch((error: unknown) => {
         signal.throwIfAborted();
-        if (errorMessage(error).includes("InvalidObjectState")) archived.add(id);
+        if (error instanceof BucketError && error.code === "InvalidObjectState") archived.add(id);
       });
   return archived;
 }

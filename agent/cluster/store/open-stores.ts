@@ -15,9 +15,9 @@ import { Scrub } from "./store-scrubber.ts";
 import { LevelSnapshotStore } from "./snapshot-store.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged, WriteFailed, type StoreDisk, type Stores } from "#agent/ports/cluster-stores.ts";
+import { pathError } from "#agent/lib/path-error.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
 
 const READ_BYTES = 1024 * 1024;
 
@@ -121,7 +121,7 @@ async function makePrivate(dir: string): Promise<void> {
     await mkdir(dir, { recursive: true, mode: 0o700 });
     await chmod(dir, 0o700);
   } catch (error) {
-    throw new AppError("path_error", { path: dir, cause: errorMessage(error) });
+    throw pathError(dir, error);
   }
 }
 
