@@ -182,6 +182,7 @@ export const WALLS: Walls = {
     SUPERVISION,
     "#agent/databases/engines/*.ts",
     "#agent/databases/engines/postgres/installations.ts",
+    "typebox/schema",
   ],
   ...inOrder(
     "agent/cluster/registry",
