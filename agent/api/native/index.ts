@@ -60,7 +60,7 @@ import type { NativeDeps } from "./native-deps.ts";
 import { backupCoverageRoutes } from "./backup-coverage.ts";
 import { backupIncarnationRoutes } from "./backup-incarnations.ts";
 import { leftoverRoutes } from "./leftovers.ts";
-import { acceptOldRequestFields } from "./legacy/old-request-fields.ts";
+import { acceptOldRequestFields } from "./level-6/old-request-fields.ts";
 import { refuseUnknownFields } from "./unknown-fields.ts";
 
 /** muster's own API, for the CLI, probes and other agents: docs/reference/api/native.md. */
