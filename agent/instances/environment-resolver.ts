@@ -103,7 +103,7 @@ export class EnvironmentResolver {
       // A workload's load balancer dispatches by port, so its ports may change while the container runs.
       return { name, port: database && ENGINES[database.engine].usualPort, to: { address, port } };
     });
-    return { ...listeningOf(registry.state, instance, ownAddress()), names };
+    return { ...listeningOf(instance, ownAddress()), names };
   }
 
   /** Waits for the load balancers behind an instance's addresses, which start when it is assigned to this host. */

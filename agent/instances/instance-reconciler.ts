@@ -175,6 +175,7 @@ export class InstanceReconciler implements AsyncDisposable {
       ...(exposure && { exposure: exposure.slice(0, INSTANCE_WHY_CHARS_MAX) }),
       ...(outdated && { outdated }),
       ...(outcome.isOverLimit && { isOverLimit: outcome.isOverLimit }),
+      ...(outcome.missingDefaults && { missingDefaults: outcome.missingDefaults }),
     };
     this.#report = state === null ? null : { uuid: this.#uuid, state, memory, vcpus, why: text, ...more };
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();

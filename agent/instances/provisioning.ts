@@ -11,7 +11,7 @@ import type { RegistryImages } from "./images/registry-images.ts";
 import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mounts.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { bindsClusterAddress } from "#shared/instances/listen-addresses.ts";
-import { isNewWorkload } from "#shared/registry/queries/private-ports.ts";
+import { startedWithout } from "#shared/instances/pending-defaults.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 
 const QUORUM_TIMEOUT_MS = 1000;
@@ -72,17 +72,17 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
         ...environment?.networkOf(instance),
         needsIsolation,
         takesCommands: isStored,
-        enforcesMemory: isNewWorkload(registry.state, instance),
         ...(imageDirectory !== undefined && { imageDirectory }),
       };
     },
     exposureOf: host.exposureOf,
-    usesFormerAddress(instance, { delivery }) {
+    usesFormerAddress(instance, status) {
       const { host, kind } = instance;
       const { addrIndex = 0 } = registry.state.members.get(host ?? "") ?? {};
-      if ((delivery?.index ?? Infinity) >= addrIndex || INSTANCE_KINDS[kind].isVm) return false;
+      if ((status.delivery?.index ?? Infinity) >= addrIndex || INSTANCE_KINDS[kind].isVm) return false;
       const { addresses, databases } = targetsOf(registry.state, instance);
-      return addresses.length + databases.length > 0 || bindsClusterAddress(registry.state, instance);
+      const isBound = bindsClusterAddress(instance) && !startedWithout("private_ports", instance, status);
+      return addresses.length + databases.length > 0 || isBound;
     },
     async outdatedIn(instance, { run, delivery }) {
       const [{ uuid }, env] = [instance, withSecretFiles(instance)];

@@ -15,7 +15,7 @@ export const RETRY_MS = 1000;
 export const IDLE_MS = 600_000;
 
 /** The result of one reconcile iteration for an instance. */
-export interface ReconcileOutcome extends Partial<AssignedPorts> {
+export interface ReconcileOutcome extends Partial<AssignedPorts>, Pick<InstanceReport, "missingDefaults"> {
   /** The instance's state to report, or null if it is not on this host. */
   readonly state: InstanceReport["state"] | null;
   readonly why?: string;
@@ -48,7 +48,8 @@ export function trimOutputTail(output: string): string {
   return (end.length < lines.length ? end.slice(end.indexOf("\n") + 1) : end).toWellFormed();
 }
 
-export function runningOutcome({ port, furtherPorts, isOverLimit }: RunningStatus): ReconcileOutcome {
+export function runningOutcome(status: RunningStatus): ReconcileOutcome {
+  const { port, furtherPorts, isOverLimit, missingDefaults } = status;
   const where = port === undefined ? {} : { port, ...(furtherPorts && { furtherPorts }) };
   return {
     state: "up",
@@ -56,6 +57,7 @@ export function runningOutcome({ port, furtherPorts, isOverLimit }: RunningStatu
     waitMs: LIVENESS_POLL_MS,
     ...where,
     ...(isOverLimit && { isOverLimit }),
+    ...(missingDefaults && { missingDefaults }),
   };
 }
 

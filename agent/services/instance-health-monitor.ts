@@ -15,7 +15,7 @@ import { failureWithin, runHealthCheck } from "./run-health-check.ts";
 import type { TcpTarget } from "./checks/tcp.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
 import { INSTANCE_SCAN_MS } from "#shared/lib/limits.ts";
-import { hasPrivatePorts } from "#shared/registry/queries/private-ports.ts";
+import { startedWithout } from "#shared/instances/pending-defaults.ts";
 import { afterCheck, UNCHECKED } from "#shared/instances/health-progress.ts";
 import { runsInside, START_S_DEFAULT } from "#shared/model/health.ts";
 import { isStandalone } from "#shared/registry/queries/instances.ts";
@@ -109,7 +109,8 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       const subject = `${processOf(report)}${host} ${JSON.stringify(check)}`;
       if (this.#watches.get(uuid)?.subject === subject) continue;
       this.#watches.get(uuid)?.checks[Symbol.dispose]();
-      const isForwarded = Boolean(instance.container_port && !hasPrivatePorts(registry.state, instance));
+      const isForwarded =
+        Boolean(instance.container_port) && startedWithout("private_ports", instance, report);
       this.#watches.set(uuid, this.#startWatch(subject, check, { instance, host, port, isForwarded }));
     }
     for (const uuid of unneeded) {

@@ -7,12 +7,13 @@ import type { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { renewalHandler, type RenewableProcess } from "#agent/jobs/host-process-renewal.ts";
 import { ownServiceName } from "#agent/lib/own-service-name.ts";
 import { ReplacedFileMonitor } from "#agent/telemetry/issues/replaced-file-monitor.ts";
+import { awaitingDefaults } from "#shared/issues/outdated-workloads.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext } from "./host.ts";
 
 interface Workloads {
   readonly databases: Pick<Databases, "scanTargets" | "watchdog">;
-  readonly instances: Pick<InstanceManager, "scanTargets">;
+  readonly instances: Pick<InstanceManager, "scanTargets" | "reports">;
   readonly balancers: Pick<Balancers, "workerPid" | "reload">;
   readonly proxy: Pick<ProxyManager, "pid" | "renew">;
 }
@@ -20,7 +21,7 @@ interface Workloads {
 /** Starts to look for processes that run replaced files. Nothing is restarted unless a job asks for it. */
 export function startReplacedFileMonitor(
   { clock, stack, part }: WiringContext,
-  { mesh: transport }: ClusterComponents,
+  { mesh: transport, replica: registry }: ClusterComponents,
   { databases, instances, balancers, proxy }: Workloads,
 ) {
   const processes: readonly RenewableProcess[] = [
@@ -39,7 +40,10 @@ export function startReplacedFileMonitor(
       targets.push({ key: "agent", pid: process.pid, counts: "first" });
     return findReplacedFiles(await findPrivileged(), targets);
   };
-  const monitor = stack.use(new ReplacedFileMonitor({ transport, scan, clock, log: part("issues") }));
+  const pending = () => awaitingDefaults(registry.state, instances.reports().instances);
+  const monitor = stack.use(
+    new ReplacedFileMonitor({ transport, scan, pending, clock, log: part("issues") }),
+  );
   monitor.start();
   const scanNow = () => monitor.scanNow();
   return {

@@ -19,7 +19,6 @@ import {
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { hasNoHost, type NodeLocation } from "#shared/databases/ha/set-replicas.ts";
 import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
-import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import {
   rewindBucketLosses,
   setBucketLosses,
@@ -155,12 +154,6 @@ function bypassLosses(
   return users.size > 0 ? [sideEffectLoss(text)] : [];
 }
 
-function directWriteLosses({ registry }: DatabaseFacts, set: ReplicaSet, change: SetChange): Loss[] {
-  const isClosing = change.direct_writes === false && keepsDirectWrites(registry, set.uuid);
-  const text = `Clients and load balancers that bypass the port of database ${nameOf(set)} are disconnected, and can no longer write. This cannot be undone.`;
-  return isClosing && (change.promise ?? set.promise) === "safe" ? [requestedLoss("writes", text)] : [];
-}
-
 function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineKind): number {
   const options = Object.entries(nodes.find(({ uuid }) => uuid === node)?.cfg ?? {});
   // Redis accepts option names in any letter case.
@@ -190,7 +183,6 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
   return [
     ...memoryLosses(facts, set, nodes),
     ...setBucketLosses(facts, set.uuid, { ...set, ...shardingFieldsIn(change) }),
-    ...directWriteLosses(facts, set, change),
     ...bypassLosses(facts, set, change.promise ?? set.promise),
     ...(outdated.length > 0 ? [requestedLoss("writes", text)] : []),
     ...accessLosses(facts, set, change),

@@ -73,8 +73,6 @@ export interface DesiredEngineState {
     readonly sync?: SyncPermission;
     /** Redis: the application may write only through the replica set's proxy port. See proxy-user-variants.ts. */
     readonly writesViaPort?: true;
-    /** Despite `writesViaPort`, applications may also write at the primary's own address. */
-    readonly keepsDirectWrites?: true;
     readonly hasReadPort?: true;
     /** Replicate over TLS. Redis then accepts nothing else, as the proxy serves its plaintext clients. */
     readonly tls?: ReplicaTrust;

@@ -92,7 +92,7 @@ export function isBackupDue(
   nowMs: number,
 ): boolean {
   const { uuid, made, deleting, source, migration, awaitsBackup } = instance;
-  const hours = backupIntervalOf(state, instance);
+  const hours = backupIntervalOf(instance);
   if (!hours || nowMs < (newestMs ?? -Infinity) + hours * HOUR_MS) return false;
   if (!made || deleting || awaitsBackup || source !== null || migration !== undefined) return false;
   return !liveJobs(state).some(({ locks }) => locks.some(({ object }) => object === lockOf(uuid).object));

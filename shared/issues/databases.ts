@@ -1,13 +1,11 @@
 import { failoverGapOf, VOTERS_MIN } from "#shared/databases/availability.ts";
 import { parseMemorySize } from "#shared/model/memory-size.ts";
-import { confirmsAtPort, supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { shellQuote, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 
 import { observedSets, type ReplicaInfo, type SetInfo } from "./database-observations.ts";
 import { storageIssues } from "./database-storage.ts";
@@ -15,13 +13,7 @@ import { writeOutageOf } from "./database-write-outages.ts";
 import { hasIssue } from "./issue-tracking.ts";
 import { lostDatabases } from "./lost-data.ts";
 import { hasCurrentFacts, isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
-import {
-  backUp,
-  raiseMemoryLimit,
-  refuseDirectWrites,
-  reinitializeReplica,
-  switchPrimary,
-} from "./remedies.ts";
+import { backUp, raiseMemoryLimit, reinitializeReplica, switchPrimary } from "./remedies.ts";
 
 const MIB = 2 ** 20;
 
@@ -39,7 +31,6 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
         ...storageIssues(setInfo),
         ...ignoredOptionIssues(setInfo),
         ...safeWithoutPortIssues(setInfo),
-        ...directWriteIssues(context, setInfo),
         ...backupIssues(setInfo),
       ];
     }),
@@ -149,24 +140,6 @@ function safeWithoutPortIssues({ set, name, cliName, replicas }: SetInfo): Detec
       meaning: "Redis acknowledges a write before it replicates it, so a failover can lose the write.",
       remedy: "Set a port for the database, and connect its applications to that port:",
       command: `muster databases change ${cliName} --port PORT`,
-    },
-  ];
-}
-
-/** Reports a `safe` Redis set whose applications can bypass the proxy, which waits for the write quorum. */
-function directWriteIssues({ registry }: IssueContext, { set, name, replicas }: SetInfo): DetectedIssue[] {
-  const applied = keepsDirectWrites(registry, set.uuid) ? appliedConfiguration(registry) : null;
-  if (applied === null || !confirmsAtPort(applied, set)) return [];
-  return [
-    {
-      kind: "database_direct_writes",
-      subject: name,
-      hosts: replicas.map(({ host }) => host),
-      since: null,
-      summary: `Database ${name} accepts writes that bypass its port ${set.port}`,
-      meaning: "Durability mode safe does not cover those writes, so a failover can lose them.",
-      remedy: `Point all applications and load balancers at port ${set.port}, then refuse direct writes:`,
-      ...refuseDirectWrites({ name, uuid: set.uuid }),
     },
   ];
 }

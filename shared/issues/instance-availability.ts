@@ -59,17 +59,13 @@ export function availabilityIssues(context: IssueContext): DetectedIssue[] {
       .flatMap((group) => groupIssues(context, group, nodes.get(group.id) ?? [], observe)),
     ...instances.values().flatMap((one) => {
       if (hasLostDisks(context.registry, one) && hasCurrentFacts(context, []))
-        return [lostDisksIssue(context, one, scalingGroups.get(grouped.get(one.uuid) ?? ""))];
+        return [lostDisksIssue(one, scalingGroups.get(grouped.get(one.uuid) ?? ""))];
       return grouped.has(one.uuid) ? [] : unreachableIssues(context, one, observe(one));
     }),
   ];
 }
 
-function lostDisksIssue(
-  { registry }: IssueContext,
-  instance: Instance,
-  group: ScalingGroup | undefined,
-): DetectedIssue {
+function lostDisksIssue(instance: Instance, group: ScalingGroup | undefined): DetectedIssue {
   const { name, awaitsBackup: desired = instance.wanted } = instance;
   const issue = {
     kind: desired === "up" ? "instance_unreachable" : "instance_disks_lost",
@@ -82,7 +78,7 @@ function lostDisksIssue(
   const restore = restoreCommandOf(instance);
   const rebuild =
     group === undefined ? recreateDisks(instance) : recoverNodes({ name: group.name, uuid: group.id });
-  if ((backupIntervalOf(registry, instance) ?? 0) > 0) {
+  if ((backupIntervalOf(instance) ?? 0) > 0) {
     const remedy = `If it has no backup, \`${rebuild.command}\` gives it EMPTY disks. Otherwise restore the newest one:`;
     return { ...issue, meaning: `${issue.meaning} ${RESTORE_ALL}`, remedy, command: restore };
   }
@@ -204,7 +200,7 @@ function unreachableIssues(
   if (waits === null) return [issue];
   const meaning = `The instance waits for its host, because ${waits}.`;
   const remedy =
-    isPinned(instance) && (backupIntervalOf(context.registry, instance) ?? 0) > 0
+    isPinned(instance) && (backupIntervalOf(instance) ?? 0) > 0
       ? `If the host is permanently lost, \`${restoreCommandOf(instance)}\` restores the newest backup on another. Otherwise bring host ${hostName} back online:`
       : `Bring host ${hostName} back online:`;
   return [{ ...issue, meaning, remedy, command: START_AGENT, on: hostName }];

@@ -1,31 +1,44 @@
+import { pendingDefaultsOf } from "#shared/instances/pending-defaults.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import {
   fromHostIssues,
   HOST_PROCESSES,
+  instanceKey,
   isHostProcess,
   REPLACED_FILES_MAX,
   WorkloadKind,
   type OutdatedProcess,
   type OutdatedWorkload,
 } from "#shared/model/replaced-files.ts";
+import { describeDefaults } from "#shared/model/start-defaults.ts";
 import { databaseOfReplica } from "#shared/registry/queries/databases.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { hostIssuesAt, isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 
 type State = Readonly<RegistryState>;
 type Owner = Pick<OutdatedWorkload, "kind" | "id" | "name">;
 
 const NOUNS = { database: "Database", scaling_group: "Scaling group", instance: "Instance" };
 
-/** Reports each workload that runs a program or a library that has been replaced on its host. */
+const RESTART = {
+  remedy: "Restart all that is outdated, as far as that needs no downtime:",
+  command: "muster restart-outdated",
+};
+
 export function outdatedWorkloadIssues(context: IssueContext): DetectedIssue[] {
+  return [...replacedFileIssues(context), ...pendingDefaultIssues(context)];
+}
+
+/** Reports each workload that runs a program or a library that has been replaced on its host. */
+function replacedFileIssues(context: IssueContext): DetectedIssue[] {
   const byHost = membersByUid(context.registry).map(
     ({ peer }) => [peer, fromHostIssues(hostIssuesAt(context, peer))] as const,
   );
@@ -36,9 +49,36 @@ export function outdatedWorkloadIssues(context: IssueContext): DetectedIssue[] {
     since: null,
     summary: `${title} still runs files that an update has replaced${files.length === 0 ? "" : `: ${files.join(", ")}`}`,
     meaning: "A process keeps running the files that it started with, including their security flaws.",
-    remedy: "Restart all that is outdated, as far as that needs no downtime:",
-    command: "muster restart-outdated",
+    ...RESTART,
   }));
+}
+
+/** Reports each workload that a start would give a default which its processes lack. */
+function pendingDefaultIssues({ registry, membership }: IssueContext): DetectedIssue[] {
+  const byHost = membersByUid(registry).map(({ peer }) => {
+    const view = membership.view(peer);
+    const reports = isAliveOrSuspect(view) ? view.report?.instances?.instances : undefined;
+    return [peer, awaitingDefaults(registry, reports ?? [])] as const;
+  });
+  return outdatedWorkloadsOf(registry, byHost).map(({ name, hosts, title, defaults = [] }) => ({
+    kind: "outdated_defaults",
+    subject: name,
+    hosts,
+    since: null,
+    summary: `${title} gets ${describeDefaults(defaults).join(" and ")} at its next start`,
+    meaning: "An upgrade restarts no workload, so a process keeps the defaults that it started with.",
+    ...RESTART,
+  }));
+}
+
+/** Returns those of a host's instances that wait for a default. */
+export function awaitingDefaults(registry: State, reports: readonly InstanceReport[]): OutdatedProcess[] {
+  return reports.flatMap((report) => {
+    const instance = report.missingDefaults && registry.instances.get(report.uuid);
+    const host = registry.members.get(instance?.host ?? "");
+    const defaults = instance && host ? pendingDefaultsOf(instance, report, host.addr) : [];
+    return defaults.length === 0 ? [] : { key: instanceKey(report.uuid), files: [], defaults };
+  });
 }
 
 /** Groups the hosts' outdated processes by what restarts them, in the order in which to do that. */
@@ -58,12 +98,13 @@ export function outdatedWorkloadsOf(
       if (owner === undefined) return [];
       const hosts = [...new Set(all.map(({ host }) => host))].toSorted(byText);
       const files = [...new Set(all.flatMap((one) => one.files))].slice(0, REPLACED_FILES_MAX);
+      const defaults = [...new Set(all.flatMap((one) => one.defaults ?? []))];
       const own = all.flatMap(({ key }) => (isHostProcess(key) ? HOST_PROCESSES[key] : []));
       const title =
         owner.kind === "host"
           ? `Host ${owner.name} (${own.join(", ")})`
           : `${NOUNS[owner.kind]} ${owner.name} on ${formatNameList(hosts)}`;
-      return { ...owner, title, hosts, files };
+      return { ...owner, title, hosts, files, ...(defaults.length > 0 && { defaults }) };
     })
     .toSorted((a, b) => rankOf(a) - rankOf(b) || byText(a.name, b.name));
 }

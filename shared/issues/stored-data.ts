@@ -62,6 +62,6 @@ export function storedDisks(registry: Readonly<RegistryState>): StoredDisks[] {
     if (disks.length === 0 || kind === "fake" || deleting || oneOffOwnerOf(instance) !== undefined) return [];
     const hosts = [diskOwnerOf(instance), replica?.host ?? null].filter((peer) => peer !== null);
     const group = registry.scalingGroups.get(groupNodeOf(registry, uuid)?.cluster ?? "");
-    return [{ name, uuid, hosts, instance, group, intervalH: backupIntervalOf(registry, instance) }];
+    return [{ name, uuid, hosts, instance, group, intervalH: backupIntervalOf(instance) }];
   });
 }

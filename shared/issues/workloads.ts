@@ -185,7 +185,7 @@ function memoryIssues({ registry, membership }: IssueContext, { peer, name: host
         since: null,
         summary: `Instance ${instance.name} on ${host} uses more than its memory limit of ${memory} MiB`,
         meaning:
-          "Its host has no memory controller, and spares workloads from before 0.6.0. Another host may kill it.",
+          "It was started without an enforced limit. After its next start, it is killed for exceeding the limit.",
         remedy: "Raise its `memory`. To see what it uses:",
         command: `muster instances show ${cliNameOrId(instance.name, uuid)}`,
       } as const;

@@ -23,7 +23,12 @@ export function fitInstanceReports(reports: readonly InstanceReport[]): Instance
     .toReversed();
 }
 
-function shortened({ exposure: _exposure, outdated: _outdated, ...report }: InstanceReport): InstanceReport {
+function shortened({
+  exposure: _exposure,
+  outdated: _outdated,
+  missingDefaults: _missingDefaults,
+  ...report
+}: InstanceReport): InstanceReport {
   const { end, health, nextImage, backupError } = report;
   return {
     ...withShortReason(report),

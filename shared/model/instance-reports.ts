@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { CONTAINER_PORTS_MAX } from "./container-network.ts";
 import { BalancerReport } from "./balancer-report.ts";
 import { START_S_MAX } from "./health.ts";
+import { StartDefaultNames } from "./start-defaults.ts";
 
 // Gossiped reports of each host's instances and capabilities, written only by that host. Sizes are in MiB.
 
@@ -165,8 +166,10 @@ export const InstanceReport = Type.Object({
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
   /** An unsafe setup that the instance runs with, and its remedy. Absent if there is none. */
   exposure: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
-  /** Set while the instance uses more than its memory limit, which its host does not enforce for an older workload. */
+  /** Set while the instance uses more than its memory limit, which its host enforces only from its next start. */
   isOverLimit: Type.Optional(Type.Literal(true)),
+  /** The defaults that the running process was started without; see `pendingDefaultsOf`. Absent if there are none. */
+  missingDefaults: Type.Optional(StartDefaultNames),
   /** Absent unless the running instance is known to have an outdated value. */
   outdated: Type.Optional(OutdatedSecrets),
   /** Absent without a health check, and before its first result. */

@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { HostIssue } from "./host-issues.ts";
+import { StartDefaultNames } from "./start-defaults.ts";
 
 // A process keeps running the program and the libraries that it has loaded, also after an update has replaced them.
 
@@ -24,11 +25,13 @@ export const isHostProcess = (key: string): key is HostProcess => Object.hasOwn(
 export const replicaKey = (uuid: string): string => `database/${uuid}`;
 export const instanceKey = (uuid: string): string => `instance/${uuid}`;
 
-/** A replica, an instance or one of `HOST_PROCESSES` that runs replaced files. */
+/** A replica, an instance or one of `HOST_PROCESSES` that runs replaced files, or waits for a default. */
 export const OutdatedProcess = Type.Object({
   key: Type.String({ maxLength: 256 }),
   /** The files' names, without their directories. May be empty in gossip. */
   files: Type.Array(Type.String({ maxLength: FILE_NAME_CHARS_MAX }), { maxItems: REPLACED_FILES_MAX }),
+  /** The defaults that its next start brings. */
+  defaults: Type.Optional(StartDefaultNames),
 });
 export type OutdatedProcess = Readonly<Static<typeof OutdatedProcess>>;
 
@@ -45,6 +48,8 @@ export const OutdatedWorkload = Type.Object({
   hosts: Type.Array(Type.String()),
   /** Some of the replaced files. */
   files: Type.Array(Type.String()),
+  /** The defaults that only a restart brings. Absent if there are none. */
+  defaults: Type.Optional(StartDefaultNames),
 });
 export type OutdatedWorkload = Readonly<Static<typeof OutdatedWorkload>>;
 

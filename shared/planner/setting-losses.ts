@@ -35,7 +35,7 @@ interface Rule {
 }
 
 const hasBackups = (state: State): boolean =>
-  hasDatabases(state) || state.instances.values().some((one) => backupIntervalOf(state, one));
+  hasDatabases(state) || state.instances.values().some((one) => backupIntervalOf(one));
 const hasBalancers = (state: State): boolean =>
   state.addresses.size > 0 ||
   sitesOf(state).length > 0 ||

@@ -14,7 +14,6 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { connectionUrlOf, dbnameOf } from "#shared/databases/connection-url.ts";
 import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { syncStatusOf } from "#shared/databases/sync-status.ts";
-import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { shardsOf, weightOf } from "#shared/registry/queries/sharding.ts";
 import { hostnameOfNode, type Database } from "#shared/registry/queries/databases.ts";
 import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
@@ -154,7 +153,7 @@ export async function databaseView(
     password,
     logins: all,
     tls,
-    keeps_direct_writes: durability === "safe" && keepsDirectWrites(registry, uuid),
+    keeps_direct_writes: false,
     source: database.source,
     urls:
       engine === null

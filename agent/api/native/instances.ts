@@ -242,7 +242,7 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
     params: visibleParamsOf(instance, showsSecrets),
     hvparams: visibleHvparamsOf(instance, showsSecrets),
     cpu_model: INSTANCE_KINDS[instance.kind].isVm ? parametersOf(hvparamsInEffect(instance)).cpu_type : null,
-    backup_interval_h: backupIntervalOf(queries.registry, instance) || null,
+    backup_interval_h: backupIntervalOf(instance) || null,
     health_check: instance.health ? describeHealth(instance.health) : null,
     https_host: instance.https ? (namesOf(instance.https)[0] ?? null) : null,
     tags,

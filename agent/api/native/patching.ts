@@ -28,7 +28,10 @@ export const patchingRoutes = defineRoutes("Hosts", (route, deps) => {
   const { queries, registry, settings, jobs, clock, outdated } = deps;
 
   route("GET /outdated", READ_CLUSTER)
-    .describe("listOutdated", "List the workloads that run replaced programs or libraries")
+    .describe(
+      "listOutdated",
+      "List the workloads that run replaced programs or libraries, or wait for a default",
+    )
     .about("Asks the hosts. `downtime` says what a workload's restart would interrupt.")
     .handle(async ({ query: { host } }): Promise<OutdatedList> => {
       const hosts =

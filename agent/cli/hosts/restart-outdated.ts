@@ -16,6 +16,7 @@ import { nativeRequest } from "#shared/contract/native-request.ts";
 import type { OutdatedList, PlannedRestart } from "#shared/contract/patching.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { describeDefaults } from "#shared/model/start-defaults.ts";
 
 /** How long the agent that serves this command may be away, since it may be among the restarted. */
 const AWAY_MS_MAX = 120_000;
@@ -31,7 +32,7 @@ const METHODS: Readonly<Record<PlannedRestart["kind"], string>> = {
 type Options = ConnectionOptions & { readonly allowDowntime?: true };
 
 export function restartOutdatedCommand(program: Command): void {
-  clientCommand(program, "restart-outdated", "restart all that runs a replaced program or library")
+  clientCommand(program, "restart-outdated", "restart all that runs a replaced file or waits for a default")
     .option("--allow-downtime", "also restart what cannot serve meanwhile, such as a single instance")
     .option("--dry-run", "show what would be restarted, and change nothing")
     .action(async (options: Options) => {
@@ -65,9 +66,9 @@ function planText({ workloads, unchecked }: OutdatedList, { allowDowntime }: Opt
   const linesOf = (hasDowntime: boolean): string[] =>
     workloads
       .filter(({ downtime }) => (downtime !== null) === hasDowntime)
-      .map(({ kind, title, files, migrates, downtime }) => {
+      .map(({ kind, title, files, defaults = [], migrates, downtime }) => {
         const method = migrates ? "migrate it live" : METHODS[kind];
-        return `${title} [${files.join(", ")}]: ${downtime ?? method}`;
+        return `${title} [${[...files, ...describeDefaults(defaults)].join(", ")}]: ${downtime ?? method}`;
       });
   const lines = [
     ...section(allowDowntime ? "With downtime:" : "Skipped without --allow-downtime:", linesOf(true)),

@@ -24,6 +24,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import { extraLoginsOf, loginOf, withLoginRoles } from "#shared/databases/logins.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
+import { endingDirectWrites } from "#shared/registry/level-6/readers.ts";
 
 const TaskParams = Type.Object({ ...SetChange.properties, engine: EngineKind });
 
@@ -60,7 +61,7 @@ export function changeSetHandler(deps: Deps): TaskHandler {
       ...(port === undefined ? {} : { port, ...(database.isPortPrivate && { private_port: false }) }),
       ...(change.read_port === undefined ? {} : { read_port: change.read_port }),
       ...(change.tls === undefined ? {} : { tls: change.tls }),
-      ...(change.direct_writes === undefined ? {} : { direct_writes: change.direct_writes }),
+      ...endingDirectWrites(registry.state, change),
       ...(change.cutover === undefined ? {} : { source: null }),
       ...shardingFieldsIn(change),
       ...(change.backup_interval_h === undefined ? {} : { backup_interval_h: change.backup_interval_h }),

@@ -111,7 +111,7 @@ export class BackupSchedule implements AsyncDisposable {
   #isScheduled(uuid: string): boolean {
     const { state } = this.#deps.registry;
     const instance = state.instances.get(uuid);
-    return instance?.host === this.#deps.self && (backupIntervalOf(state, instance) ?? 0) > 0;
+    return instance?.host === this.#deps.self && (backupIntervalOf(instance) ?? 0) > 0;
   }
 
   #scheduled(): string[] {

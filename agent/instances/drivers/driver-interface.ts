@@ -4,7 +4,7 @@ import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { Container, ContainerNetwork } from "#agent/ports/privileged.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
-import type { DiskForm, FurtherPorts, InstanceKind } from "#shared/model/instance-reports.ts";
+import type { DiskForm, FurtherPorts, InstanceKind, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance, InstanceOptions } from "#shared/registry/records/instance.ts";
 import type { Delivery } from "./delivered-secrets.ts";
 import type { Listening } from "#shared/instances/listen-addresses.ts";
@@ -93,8 +93,6 @@ export interface Provisions extends Partial<Listening> {
   readonly needsIsolation: boolean;
   /** Set if API users may choose the instance's commands, because its image is from the registry. */
   readonly takesCommands?: boolean;
-  /** Set if the agent kills a systemd unit at its memory limit where the kernel cannot. Older workloads are spared. */
-  readonly enforcesMemory?: boolean;
 }
 
 export type Provide = (instance: Instance, signal: AbortSignal) => Promise<Provisions>;
@@ -115,7 +113,8 @@ export interface AssignedPorts {
   readonly furtherPorts?: FurtherPorts;
 }
 
-export interface RunningStatus extends Limits, Partial<AssignedPorts> {
+export interface RunningStatus
+  extends Limits, Partial<AssignedPorts>, Pick<InstanceReport, "missingDefaults"> {
   readonly state: "up";
   readonly run: number;
   /** Set while the process uses more than its memory limit, which nothing enforces. */

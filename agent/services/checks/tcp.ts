@@ -9,7 +9,7 @@ const FORWARDING_MS = 500;
 export interface TcpTarget {
   readonly host: string;
   readonly port: number;
-  /** Set if pasta may have the port, as for a container that 0.5.0 started. It accepts every connection, and closes it if the container refuses. */
+  /** Set if pasta may have the port, as for a container that was started without private ports. It accepts every connection, and closes it if the container refuses. */
   readonly isForwarded?: boolean;
 }
 

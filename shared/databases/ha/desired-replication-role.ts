@@ -8,7 +8,6 @@ import type { Peer, DesiredEngineState } from "#shared/databases/desired-state.t
 import { confirmsAtPort, majorityOf, readyMajorityOf } from "./write-quorum.ts";
 import { extraLoginsOf, furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { replicaTrustOf } from "#shared/databases/tls.ts";
-import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { substituteLoginOf } from "#shared/databases/sharding/vshard-login.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
 
@@ -96,7 +95,6 @@ export function assignmentOf(
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(hasQuorum && quorum < majorityOf(peers.length) && { quorum }),
           ...(confirmsAtPort(applied, set) && { writesViaPort: true }),
-          ...(keepsDirectWrites(state, set.uuid) && { keepsDirectWrites: true }),
           ...(set.readPort !== undefined && { hasReadPort: true }),
           ...(tls !== null && { tls }),
           ...(set.tls === "required" && { requiresTls: true }),

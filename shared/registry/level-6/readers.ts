@@ -1,4 +1,6 @@
 import type { DesiredState } from "#shared/registry/records/desired-state.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ClusterAtLevel6, DesiredStateAtLevel6 } from "./markers.ts";
 
@@ -16,6 +18,17 @@ export function isImplicitShard(state: State, uuid: string): boolean {
 /** Whether old image versions stay unless the setting says otherwise. */
 export function keepsImageVersions(state: State): boolean {
   return state.level < 6 || markersOf(state).predatesImageRetention === true;
+}
+
+/** Whether a workload is served only over IPv4, because it is older than level 6. */
+export function lacksIpv6(state: State, workload: ScalingGroup | Instance): boolean {
+  const createdAt = "initAt" in workload ? workload.initAt : workload.createdAt;
+  return createdAt <= (markersOf(state).openPortsUntil ?? -1);
+}
+
+/** Returns the field of `database.change` that makes the hosts with 0.6.0 refuse direct writes, as all others do. */
+export function endingDirectWrites(state: State, change: { readonly direct_writes?: false }): object {
+  return state.level > 6 || change.direct_writes === undefined ? {} : { direct_writes: false };
 }
 
 /** Spells out the behavior that a group from 0.4.0 has inherited. */

@@ -1,28 +1,16 @@
 import { DAILY_H } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { groupNodeOf } from "./scaling-groups.ts";
-import { isCreatedAtLevelSix } from "./private-ports.ts";
-
-type State = Readonly<RegistryState>;
-
-/** Whether an instance, or its scaling group, already had disks before `SINCE.volumeBackups`. */
-export function hasOldDisks(state: State, instance: Instance): boolean {
-  const group = state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? "");
-  if (instance.hasNewDisks) return false;
-  return !isCreatedAtLevelSix(state, group?.initAt ?? instance.createdAt);
-}
 
 /**
  * Returns the hours between an instance's scheduled backups: 0 if its data is declared to need none, and undefined if it
- * has none only because no interval is set. The new disks of a program or container are backed up daily by default.
+ * has none only because no interval is set. The disks of a program or container are backed up daily by default.
  */
-export function backupIntervalOf(state: State, instance: Instance): number | undefined {
+export function backupIntervalOf(instance: Instance): number | undefined {
   const { backupIntervalH, kind, disks } = instance;
   if (disks.length === 0) return undefined;
   if (backupIntervalH !== undefined) return backupIntervalH;
-  return INSTANCE_KINDS[kind].isVm || kind === "fake" || hasOldDisks(state, instance) ? undefined : DAILY_H;
+  return INSTANCE_KINDS[kind].isVm || kind === "fake" ? undefined : DAILY_H;
 }
 
 /** Returns what a record or a profile stores for a spec's `backup_interval_h`. */

@@ -88,10 +88,6 @@ export const ClusterInfo = Type.Object({
   formerAuthority: Type.Optional(
     Type.Object({ certificate: Authority.properties.certificate, replacedAt: Timestamp }),
   ),
-  /** UUIDs of the replica sets that `keepsDirectWrites`. They are not in the topology, so that no rollback changes them. */
-  directWriteSets: Type.Optional(Type.Array(Id)),
-  /** When the cluster reached `SINCE.privatePorts`, if it had instances or scaling groups then. */
-  openPortsUntil: Type.Optional(Timestamp),
   /** Present once vshard's buckets exist or are being created. `pending` lists those not yet confirmed. */
   bucketBootstrap: Type.Optional(Type.Object({ pending: Type.Array(InitialBuckets) })),
 });

@@ -171,12 +171,12 @@ export const Instance = Type.Object({
   /** Only a standalone instance has these two; a scaling group keeps its own. */
   health: Type.Optional(Health),
   https: Type.Optional(Https),
+  /** Set if the instance's site gets IPv6 listeners only on hosts whose `balancer_ipv6` is `on`. */
+  isIpv4Only: Type.Optional(Type.Literal(true)),
   /** The CPU model that was chosen for a new VM. The hypervisor parameter `cpu_type` overrides it. */
   cpuModel: Type.Optional(CpuModel),
-  /** Hours between scheduled backups; see `backupIntervalOf`. 0 is stored since level 6. */
+  /** Hours between scheduled backups; see `backupIntervalOf`. */
   backupIntervalH: Type.Optional(BackupInterval),
-  /** Set if the instance got its first disks at level 6 or later, having been created without. */
-  hasNewDisks: Type.Optional(Type.Literal(true)),
   /** Set while empty disks stand in for lost ones until a backup arrives: the desired state that then applies again. */
   awaitsBackup: Type.Optional(Type.Enum(["up", "down", "offline"])),
   /** Whether the instance is restarted elsewhere when its host fails. */

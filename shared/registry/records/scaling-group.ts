@@ -51,6 +51,8 @@ export const ScalingGroup = Type.Object({
   /** Index that the scaling group's next new node gets; never reused. */
   nextIndex: Count,
   policies: Type.Array(Binding),
+  /** Set if the group's port and site get IPv6 listeners only on hosts whose `balancer_ipv6` is `on`. */
+  isIpv4Only: Type.Optional(Type.Literal(true)),
   status: ScalingGroupStatus,
   reason: Type.String(),
   /** The running action, which locks the scaling group; null if there is none. */

@@ -21,7 +21,7 @@ import { addVersion, checkApplicable } from "./database-config.ts";
 import { canonicalCfg, CFG_TOO_LARGE } from "./database-node.ts";
 import { DatabasePatch, patchNode } from "./database-patch.ts";
 import { rule } from "./define-command.ts";
-import { checkSettings, endDirectWrites, invalidSet, withSettings } from "./replica-set.ts";
+import { checkSettings, invalidSet, withSettings } from "./replica-set.ts";
 import { done, refuse, type EmptyResult, type Outcome, type Refused } from "./result-types.ts";
 import { zonesById } from "#shared/registry/queries/staged-configuration.ts";
 
@@ -73,7 +73,6 @@ function changeDatabase(
   if (changed.zone.id === state.nextZoneId && changed.nodes.some(({ zoneId }) => zoneId === changed.zone.id))
     state.nextZoneId += 1;
   const touched = storeDraft(state, draft);
-  if (patch.direct_writes !== undefined) touched.push(...endDirectWrites(state, uuid));
   if (!isPublished) return done(touched);
   // Only a promotion is a request to the election.
   const carried = content.replicaSets.filter((set) => set !== after || promoted === undefined);

@@ -5,7 +5,7 @@ import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { EncryptedLogin, LOGIN_FIELDS, type RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { NodeCfg, Uri } from "./database-node.ts";
-import { DirectWrites, SetSettings } from "./replica-set.ts";
+import { SetSettings } from "./replica-set.ts";
 
 /** The logins of one replica, encrypted for it. */
 const EncryptedLogins = Type.Object({
@@ -19,7 +19,6 @@ const EncryptedLogins = Type.Object({
 export const DatabasePatch = Type.Object({
   uuid: Uuid,
   ...SetSettings,
-  direct_writes: DirectWrites,
   /** Engine options for every replica. Null resets one. */
   options: Type.Optional(NodeCfg),
   /**

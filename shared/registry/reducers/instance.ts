@@ -177,7 +177,6 @@ const change = rule(
     const { health = existing.health, https = existing.https } = command;
     const { backup_interval_h: hours = before, disks: newDisks = existing.disks } = command;
     const backupIntervalH = storedBackupInterval(hours, newDisks.length > 0);
-    const getsDisks = existing.disks.length === 0 && newDisks.length > 0;
     const { disk_template: diskTemplate = existing.diskTemplate } = command;
     const isConverted = diskTemplate !== existing.diskTemplate;
     if (isConverted && existing.wanted === "up") return desiredStateConflict(existing, "change the disks of");
@@ -188,7 +187,6 @@ const change = rule(
       ...(isConverted && { diskTemplate, made: false, source: null }),
       autoBalance,
       ...(backupIntervalH !== undefined && { backupIntervalH }),
-      ...(getsDisks && ({ hasNewDisks: true } as const)),
       ...(health && { health }),
       ...(https && { https }),
     };

@@ -12,12 +12,10 @@ import {
   type EmptyResult,
   type Outcome,
   type Refused,
-  type Touched,
 } from "./result-types.ts";
 import { rule } from "./define-command.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { keepsDirectWrites } from "#shared/registry/queries/direct-writes.ts";
 import { shardingFieldsIn, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { supportsSharding } from "#shared/registry/queries/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
@@ -70,24 +68,12 @@ const createSet = rule(SetFields, (state, command) => {
   return put(state, { ...(isExcluded && { sharding: "none" }), ...command });
 });
 
-/** Ends the replica set's exemption at once, without staging: see `keepsDirectWrites`. */
-export const DirectWrites = Type.Optional(Type.Literal(false));
-
 /** Updates a replica set, replacing its whole node list. */
-const updateSet = rule({ ...SetFields, direct_writes: DirectWrites }, (state, command) => {
+const updateSet = rule(SetFields, (state, command) => {
   const { uuid } = command;
   if (!state.replicaSets.has(uuid)) return refuse("replicaset_not_found", { replicaset: uuid });
-  const outcome = put(state, command);
-  if (!outcome.ok || command.direct_writes === undefined) return outcome;
-  return done([...outcome.touched, ...endDirectWrites(state, uuid)]);
+  return put(state, command);
 });
-
-export function endDirectWrites(state: RegistryState, uuid: string): Touched[] {
-  if (state.cluster === null || !keepsDirectWrites(state, uuid)) return [];
-  const { directWriteSets = [] } = state.cluster;
-  state.cluster = { ...state.cluster, directWriteSets: directWriteSets.filter((one) => one !== uuid) };
-  return [recordSet("cluster", "")];
-}
 
 /** Reserves the uid for a replica set about to be created, so that the API can return it immediately. */
 const reserveUid = rule(

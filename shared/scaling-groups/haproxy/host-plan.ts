@@ -11,9 +11,9 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { requestedPortOf } from "#shared/instances/fixed-ports.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { HTTP_PORT, HTTPS_PORT, namesOf } from "#shared/model/https.ts";
+import { lacksIpv6 } from "#shared/registry/level-6/readers.ts";
 import { addressOfGroup, addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
-import { isCreatedAtLevelSix } from "#shared/registry/queries/private-ports.ts";
 import { certificateSourcesOf, type Site } from "#shared/registry/queries/sites.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -36,7 +36,7 @@ export interface HostSettings {
   readonly threads: number;
   /** The networks of `trusted_proxies`. */
   readonly trusted: readonly string[];
-  /** Which workloads get an IPv6 listener beside the default one at all IPv4 addresses. */
+  /** Which workloads get an IPv6 listener beside the default one at all IPv4 addresses. `new` omits those with `isIpv4Only`. */
   readonly ipv6: "new" | "on" | "off";
 }
 
@@ -164,10 +164,8 @@ function isHttpPortTaken({ registry }: ClusterView, { member }: Host): boolean {
 
 function hasIpv6({ registry }: ClusterView, { offer, ipv6 }: Host, target: Workload): boolean {
   if (offer.defaultBalancer !== "0.0.0.0" || ipv6 === "off") return false;
-  return (
-    ipv6 === "on" ||
-    isCreatedAtLevelSix(registry, "group" in target ? target.group.initAt : target.instance.createdAt)
-  );
+  const workload = "group" in target ? target.group : target.instance;
+  return ipv6 === "on" || !(workload.isIpv4Only ?? lacksIpv6(registry, workload));
 }
 
 const ipv6Bind = (port: number): Bind => ({ address: "::", port, isIpv6Only: true });

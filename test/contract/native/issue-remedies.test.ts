@@ -105,7 +105,6 @@ beforeEach(async () => {
     scaleDatabase: remedies.scaleDatabase(shop, 3),
     raiseMemoryLimit: remedies.raiseMemoryLimit(shop, 64),
     raiseDiskReservation: remedies.raiseDiskReservation(shop, 4),
-    refuseDirectWrites: remedies.refuseDirectWrites(shop),
     backUp: remedies.backUp(shop),
     recreateDisks: remedies.recreateDisks(web),
     moveToReplica: remedies.moveToReplica(web),
@@ -157,7 +156,6 @@ test("remedies that can lose data carry a warning", () => {
     "changeAddress",
     "recoverNodes",
     "recreateDisks",
-    "refuseDirectWrites",
     "reinitializeReplica",
     "yieldTo",
   ]);

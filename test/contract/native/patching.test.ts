@@ -6,6 +6,8 @@ import { withStartTimes } from "#shared/issues/issue-tracking.ts";
 import { instanceRunId } from "#shared/issues/local-detection.ts";
 import { rebootObstacles } from "#shared/issues/reboot-obstacles.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { awaitingDefaults, outdatedWorkloadIssues } from "#shared/issues/outdated-workloads.ts";
+import { ADVISORY_KINDS } from "#shared/issues/rule-types.ts";
 import { instanceKey, toHostIssues, type OutdatedProcess } from "#shared/model/replaced-files.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { addAllCommands, CliRunner } from "#test/support/clients/cli-runner.ts";
@@ -24,6 +26,7 @@ describe("with instances", () => {
   /** The runs of instances that have loaded replaced files. */
   let oldRuns: Set<string>;
   let silent: string | null;
+  let outdatedOn: (peer: string) => OutdatedProcess[];
 
   const runsOf = () => [...cluster.state.instances.values()].map(instanceRunId);
   const instance = (name: string) => instanceNamed(cluster.state, name) ?? expect.unreachable();
@@ -36,8 +39,8 @@ describe("with instances", () => {
     (await cluster.send("GET", `hosts/${host}/reboot-check`)).json<RebootCheck>().obstacles;
 
   beforeEach(async () => {
-    silent = null;
-    const on = async (peer: string) => (peer === silent ? { why: "it does not respond" } : processesOn(peer));
+    [silent, outdatedOn] = [null, processesOn];
+    const on = async (peer: string) => (peer === silent ? { why: "it does not respond" } : outdatedOn(peer));
     cluster = await ManifestCluster.start({ outdated: { on } });
     cli = await CliRunner.start(cluster.api, addAllCommands);
     await cluster.apply({
@@ -76,6 +79,46 @@ describe("with instances", () => {
     expect(issues.at(-1)?.summary).toBe(
       "Host node1.gnt.test (load balancer, agent) still runs files that an update has replaced: libc.so.6",
     );
+  });
+
+  test("status has one advisory for each workload that waits for a default, and restart-outdated restarts it", async () => {
+    const { registry, membership, clock } = cluster.api;
+    const reportsOn = (peer: string) =>
+      [...cluster.state.instances.values()]
+        .filter(
+          (one) => one.host === peer && /^(?:app|web)/.test(one.name) && oldRuns.has(instanceRunId(one)),
+        )
+        .map(({ uuid }) => ({
+          uuid,
+          state: "up" as const,
+          why: "",
+          memory: 1,
+          vcpus: 1,
+          missingDefaults: ["memory_limit"],
+        }));
+    const viewOf = (peer: string) => {
+      const view = membership.view(peer);
+      const host = view.report?.instances ?? expect.unreachable();
+      return {
+        ...view,
+        report: view.report && { ...view.report, instances: { ...host, instances: reportsOn(peer) } },
+      };
+    };
+    const view = { registry: registry.state, membership: { view: viewOf }, consensus: registry.status() };
+    const issues = outdatedWorkloadIssues({ ...view, self: "", now: clock.now(), uptimeMs: 0, split: null });
+    expect(issues.map(({ kind, subject }) => [ADVISORY_KINDS.has(kind), subject])).toEqual([
+      [true, "web"],
+      [true, "app"],
+    ]);
+    expect(issues.at(-1)?.summary).toMatch(
+      /^Instance app on \S+ gets an enforced memory limit at its next start$/,
+    );
+
+    outdatedOn = (peer) => awaitingDefaults(cluster.state, reportsOn(peer));
+    expect(await cli.run("restart-outdated", "--allow-downtime")).toMatch(
+      /app on \S+ \[an enforced memory limit\]/,
+    );
+    expect(await outdated()).toEqual([]);
   });
 
   test("a dry run names the downtime first, and restarts nothing", async () => {

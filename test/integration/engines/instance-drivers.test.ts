@@ -282,19 +282,55 @@ test("without cgroups, a process that exceeds its memory limit is killed and the
   }, LONG);
 });
 
-test("in a unit without the memory controller, only a new workload is killed at its limit", async () => {
+/** Gives a start record the form that 0.6.0 wrote. */
+async function forgetDefaults(file: string, fields: object = {}): Promise<void> {
+  const record = JSON.parse(await readFile(file, "utf8")) as object;
+  await writeFile(file, JSON.stringify({ ...record, defaults: undefined, ...fields }));
+}
+
+test("in a unit without the memory controller, a process is killed at its limit unless it started without that", async () => {
   using units = new FakeSystemdUnits();
   await using harness = await createProcessHarness(null, units);
-  const hoarder = { system: "hoarder", memory: 64 };
-  await harness.driver.start({ ...(await harness.launch(1)), ...hoarder, enforcesMemory: true });
-  await harness.driver.start({ ...(await harness.launch(2)), ...hoarder });
+  const start = async (driver: Runner, n: number, memory: number) =>
+    driver.start({ ...(await harness.launch(n)), system: "hoarder", memory });
+  for (const n of [1, 2]) await start(harness.driver, n, 4096);
+  await harness.driver[Symbol.asyncDispose]();
+  await forgetDefaults(join(harness.directory, "drv-1", "apart.json"), { memory: 64 });
+  await forgetDefaults(join(harness.directory, "drv-2", "apart.json"), { memory: 64, enforcesMemory: true });
+  await using next = harness.reopen();
+  await start(next, 3, 64);
+  const killed = {
+    state: "ended",
+    why: "killed for exceeding the memory limit of 64 MiB; raise its `memory`",
+  };
   await vi.waitFor(async () => {
-    expect([await harness.driver.inspect("drv-1"), await harness.driver.inspect("drv-2")]).toMatchObject([
-      { state: "ended", why: "killed for exceeding the memory limit of 64 MiB; raise its `memory`" },
-      { state: "up", isOverLimit: true },
+    expect(await Promise.all([1, 2, 3].map((n) => next.inspect(`drv-${n}`)))).toMatchObject([
+      { state: "up", isOverLimit: true, missingDefaults: ["private_ports", "memory_limit"] },
+      killed,
+      killed,
     ]);
   }, LONG);
 });
+
+test.each([
+  [{ listenAddress: "10.0.0.1" }, undefined],
+  [{ listenAddress: "::1" }, undefined],
+  [{ listenAddress: "0.0.0.0" }, ["private_ports"]],
+  [{ listenAddress: "::" }, ["private_ports"]],
+  [{}, ["private_ports"]],
+])(
+  "without a unit, the defaults of a process that 0.6.0 started with %j are inferred",
+  async (given, missing) => {
+    await using harness = await createProcessHarness(null);
+    await harness.driver.start({ ...(await harness.launch(1)), ...given });
+    expect(await harness.driver.inspect("drv-1")).not.toHaveProperty("missingDefaults");
+    await harness.driver[Symbol.asyncDispose]();
+    await forgetDefaults(join(harness.directory, "drv-1", "started.json"));
+    await using next = harness.reopen();
+    const status = await next.inspect("drv-1");
+    expect(status.state === "up" && status.missingDefaults).toEqual(missing);
+  },
+);
 
 test("without cgroups, an adopted instance's later orphan is killed for exceeding the memory limit", async () => {
   await using harness = await createProcessHarness(null);

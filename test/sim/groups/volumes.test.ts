@@ -82,8 +82,7 @@ test("recover keeps the volumes of a host that responds, and replaces those of a
   expect(dataOf(world).map(({ host }) => host)).not.toContain(lost?.host);
 });
 
-const intervalsOf = (world: GroupWorld) =>
-  world.instances().map((one) => backupIntervalOf(world.view.registry, one));
+const intervalsOf = (world: GroupWorld) => world.instances().map((one) => backupIntervalOf(one));
 
 test("a change of backup_interval_h alone replaces and restarts no instance, even with a root disk", async () => {
   const disks = ["64M"];

@@ -58,7 +58,7 @@ export interface AclUser {
 }
 
 export function refusesDirectWrites(replicaSet: DesiredEngineState["replicaSet"]): boolean {
-  return replicaSet?.writesViaPort === true && replicaSet.keepsDirectWrites !== true;
+  return replicaSet?.writesViaPort === true;
 }
 
 /** Returns the desired ACL users; `ownUser` is the agent's. Throws `CfgRefused` for invalid logins. */

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { deliveryOf } from "#agent/instances/drivers/delivered-secrets.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { provisioningOf } from "#agent/instances/provisioning.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
@@ -12,10 +13,7 @@ const VALUES = { text: "line one\nline two", binary: "\0\u00FF", large: "x".repe
 const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { ciphertext: btoa(value) }]));
 const state = {
   secrets,
-
-  instances: new Map(),
-  groupNodes: new Map(),
-  scalingGroups: new Map(),
+  members: new Map([["moved", { addrIndex: 9 }]]),
   images: new Map([["web+1", {}]]),
 } as unknown as RegistryState;
 const registry = { state, readBarrier: () => expect.unreachable() };
@@ -51,6 +49,14 @@ test.each([
 ])("code that an API user chose needs root's opt-in and isolation: %s %j", async (image, env) => {
   await expect(provide(image, env, false)).rejects.toThrow("as root, create /etc/muster/allow-images");
   expect(await provide(image, env, true)).toMatchObject({ needsIsolation: true });
+});
+
+test("after its host's address has changed, only a program with private ports has to restart", () => {
+  const instance = { host: "moved", kind: "process", nics: [] as Instance["nics"] } as Instance;
+  const status = { state: "up", run: 1, memory: 1, vcpus: 1, delivery: deliveryOf([], 8) } as const;
+  const { usesFormerAddress } = provisioning(true);
+  expect(usesFormerAddress(instance, status)).toBe(true);
+  expect(usesFormerAddress(instance, { ...status, missingDefaults: ["private_ports"] })).toBe(false);
 });
 
 test("a host never runs its own image with another command", async () => {

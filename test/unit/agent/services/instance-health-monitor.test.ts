@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
+import { createServer as createTcpServer, type AddressInfo } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { expect, test, vi } from "vitest";
@@ -70,3 +70,33 @@ test("an instance is starting until it passes, failing after three failures outs
     expect(healthOf()).toMatchObject({ state: "starting", why: expect.stringContaining("HTTP 500") }),
   );
 });
+
+test.each([
+  [{}, "passing"],
+  [{ missingDefaults: ["private_ports"] }, "starting"],
+])(
+  "a container whose port closes each connection, as a forwarder does, with %j is %s",
+  async (started, expected) => {
+    await using server = createTcpServer((socket) => socket.end()).listen(0, "127.0.0.1");
+    await once(server, "listening");
+    const { state } = withScalingGroup("senlin.policy.loadbalance-1.3", { health_monitor: { type: "TCP" } });
+    const uuid = nodesOfCluster(state, "farm")[0]?.instance ?? "";
+    Object.assign(state.members.get("peer-2") ?? {}, { addr: "127.0.0.1" });
+    Object.assign(state.instances.get(uuid) ?? {}, { container_port: 80 });
+    const { port } = server.address() as AddressInfo;
+    const report: InstanceReport = { uuid, state: "up", port, memory: 0, vcpus: 1, why: "", ...started };
+    using monitor = new InstanceHealthMonitor({
+      log: new RecordingLog(),
+      registry: { state, watch: () => NO_CHANGES },
+      instances: {
+        reports: () => ({ instances: [report] }) as HostInstances,
+        onChange: (listener) => (listener(), NO_CHANGES),
+      },
+      inside: { imageCheckOf: () => expect.unreachable(), run: () => expect.unreachable() },
+      clock: new SystemClock(),
+      self: "peer-2",
+    });
+    monitor.start();
+    await vi.waitFor(() => expect(monitor.reports().instances[0]?.health?.state).toBe(expected));
+  },
+);

@@ -9,14 +9,11 @@ import { FakeApi, seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 
 const HOUR_MS = 3_600_000;
-const LEVEL_SIX_AGE_H = 1000;
 
 let api: FakeApi;
 beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster({ host: "a" });
-  const { state } = api.registry;
-  state.cluster &&= { ...state.cluster, openPortsUntil: hoursAgo(LEVEL_SIX_AGE_H) };
 });
 afterEach(() => api[Symbol.asyncDispose]());
 
@@ -69,7 +66,6 @@ async function issuesWith({ ageH = 100, backupH, store, backupError, count = 1, 
 }
 
 const DAILY = { backupIntervalH: 24, backupH: 1 };
-const OLDER = { ageH: LEVEL_SIX_AGE_H + 1 };
 const ON_HOST = { store: { place: "host" } } as const;
 
 test.each<[string, Case, string[]]>([
@@ -81,22 +77,10 @@ test.each<[string, Case, string[]]>([
   ["no first backup in time", { ...DAILY, ageH: 4, backupH: null }, ["!disks_backup_overdue"]],
   ["an old backup", { ...DAILY, backupH: 49 }, ["!disks_backup_overdue"]],
   ["a failed backup", { ...DAILY, backupH: 49, backupError: "denied" }, ["!instance_backup_failed"]],
-  ["no schedule, as a new VM", { kind: "vm", ageH: 0 }, ["!disks_not_backed_up"]],
+  ["no schedule, as a VM", { kind: "vm", ageH: 0 }, ["!disks_not_backed_up"]],
   ["backups on its host", { ...DAILY, ...ON_HOST }, ["!disks_backed_up_on_host", "backups_stay_on_hosts"]],
   ["a first backup on its host", { ...DAILY, ...ON_HOST, ageH: 1 }, ["backups_stay_on_hosts"]],
   ["backups in a trial cluster", { ...DAILY, store: { place: "host", isTrial: true } }, []],
-  ["no schedule since before the upgrade", OLDER, ["backups_lack_older_disks"]],
-  [
-    "an old backup, as an older VM",
-    { ...DAILY, ...OLDER, kind: "vm", backupH: 49 },
-    ["backups_lack_older_disks"],
-  ],
-  [
-    "backups on its host, as an older VM",
-    { ...DAILY, ...OLDER, ...ON_HOST, kind: "vm" },
-    ["backups_stay_on_hosts"],
-  ],
-  ["an old backup after opting in", { ...DAILY, ...OLDER, backupH: 49 }, ["!disks_backup_overdue"]],
 ])("an instance with %s", async (_what, given, kinds) => {
   const issues = await issuesWith(given);
   expect(issues.map(({ kind }) => kind)).toEqual(kinds);

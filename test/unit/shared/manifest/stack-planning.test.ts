@@ -232,9 +232,7 @@ describe("the port that muster chooses", () => {
   const BOX = { image: "box", container_port: 80 };
   const addressesIn = ({ registry }: ClusterView) =>
     Object.fromEntries(
-      registry.instances
-        .values()
-        .map((one) => [one.name, listeningOf(registry, one, "private").listenAddress]),
+      registry.instances.values().map((one) => [one.name, listeningOf(one, "private").listenAddress]),
     );
 
   test("is at the cluster address, and a fixed one is published", () => {

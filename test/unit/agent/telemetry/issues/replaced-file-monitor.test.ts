@@ -9,17 +9,25 @@ import type { ScanResult } from "#agent/host/supervision/replaced-files.ts";
 import { ReplacedFileMonitor } from "#agent/telemetry/issues/replaced-file-monitor.ts";
 import { withStartTimes } from "#shared/issues/issue-tracking.ts";
 import { INSTANCES_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
-import { fromHostIssues, instanceKey, toHostIssues } from "#shared/model/replaced-files.ts";
+import {
+  fromHostIssues,
+  instanceKey,
+  toHostIssues,
+  type OutdatedProcess,
+} from "#shared/model/replaced-files.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 const LIVE = identify(process.pid) ?? expect.unreachable();
 const AGENT = { key: "agent", files: ["libc.so.6"] };
 
-function monitorOf(marks: readonly string[] = []) {
+function monitorOf(marks: readonly string[] = [], waiting: OutdatedProcess[] = []) {
   const [clock, scan] = [new FakeClock(), vi.fn<() => Promise<readonly ScanResult[]>>(async () => [])];
   const transport = { self: "a", request: () => expect.unreachable(), onRequest: () => {} };
-  const monitor = new ReplacedFileMonitor({ transport, scan, clock, log: new RecordingLog() }, { marks });
+  const monitor = new ReplacedFileMonitor(
+    { transport, scan, pending: () => waiting, clock, log: new RecordingLog() },
+    { marks },
+  );
   return { monitor, scan, clock };
 }
 
@@ -35,6 +43,14 @@ test("processes are read again only after an installation, and are forgotten onc
   expect(await monitor.on("a")).toEqual([AGENT]);
   expect(monitor.issues).toEqual([{ kind: "files_replaced", of: "agent", why: "libc.so.6" }]);
   expect(scan).toHaveBeenCalledTimes(2);
+});
+
+test("a request lists the instances that wait for a default at that moment, and the host's issues do not", async () => {
+  const waiting = [{ key: instanceKey("a"), files: [], defaults: ["private_ports"] }];
+  const { monitor } = monitorOf([], waiting);
+  expect([await monitor.on("a"), monitor.issues]).toEqual([waiting, []]);
+  waiting.pop();
+  expect(await monitor.on("a")).toEqual([]);
 });
 
 test("an idle host scans once in ten minutes of checks", async () => {
