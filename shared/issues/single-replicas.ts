@@ -2,10 +2,9 @@ import { REPLICAS_DEFAULT } from "#shared/databases/plans/provision-replica-set.
 import { liveReportOf, whyUnschedulable } from "#shared/instances/cluster-view.ts";
 import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { ROLE_CHANGES_MAX } from "#shared/registry/limits.ts";
-import { databases, type Database } from "#shared/registry/queries/databases.ts";
+import { isImplicitlySingle } from "#shared/registry/level-6/readers.ts";
+import { databases } from "#shared/registry/queries/databases.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
 
 import { scaleDatabase } from "./remedies.ts";
 import type { DetectedIssue, IssueContext } from "./rule-types.ts";
@@ -14,7 +13,8 @@ import type { DetectedIssue, IssueContext } from "./rule-types.ts";
 export function singleReplicaIssues(context: IssueContext): DetectedIssue[] {
   const { registry } = context;
   const singles = databases(registry).filter(
-    (database) => database.isManaged && database.replicaCount === 1 && !isChosen(registry, database),
+    ({ isManaged, replicaCount, record }) =>
+      isManaged && replicaCount === 1 && !(record.isSingleByChoice ?? isImplicitlySingle(registry, record)),
   );
   if (singles.length === 0) return [];
   const hosts = membersByUid(registry).filter((host) => whyUnschedulable(context, host) === null);
@@ -40,16 +40,4 @@ export function singleReplicaIssues(context: IssueContext): DetectedIssue[] {
       },
     ];
   });
-}
-
-/**
- * Whether a database's one replica was requested although the cluster had the hosts for more. Before 0.6 that was not
- * recorded, but a complete history of the primary starts with the database's creation.
- */
-function isChosen({ masters, members }: Readonly<RegistryState>, { id, record }: Database): boolean {
-  if (record.isSingleByChoice) return true;
-  const { history = [] } = masters.get(id) ?? {};
-  const [first] = history;
-  if (first?.event !== "elected" || history.length >= ROLE_CHANGES_MAX) return false;
-  return [...members.values()].filter(({ addedAt }) => addedAt <= first.at).length >= REPLICAS_DEFAULT;
 }

@@ -1,5 +1,7 @@
+import { ROLE_CHANGES_MAX } from "#shared/registry/limits.ts";
 import type { DesiredState } from "#shared/registry/records/desired-state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ClusterAtLevel6, DesiredStateAtLevel6 } from "./markers.ts";
@@ -13,6 +15,21 @@ const markersOf = ({ cluster }: State): Partial<ClusterAtLevel6> => cluster ?? {
 /** Whether a managed replica set is a shard without having that role. Below level 5, all were. */
 export function isImplicitShard(state: State, uuid: string): boolean {
   return state.level < 5 || markersOf(state).implicitShards?.includes(uuid) === true;
+}
+
+/**
+ * Whether a database got its one replica in a cluster of at least three hosts. Below level 6 that choice was not
+ * recorded, but a complete history of the primary starts with the database's creation.
+ */
+export function isImplicitlySingle(
+  { level, masters, members }: Pick<RegistryState, "level" | "masters" | "members">,
+  { uuid, copies }: ReplicaSet,
+): boolean {
+  if (level > 6 || copies !== 1) return false;
+  const { history = [] } = masters.get(uuid) ?? {};
+  const [first] = history;
+  if (first?.event !== "elected" || history.length >= ROLE_CHANGES_MAX) return false;
+  return [...members.values()].filter(({ addedAt }) => addedAt <= first.at).length >= 3;
 }
 
 /** Whether old image versions stay unless the setting says otherwise. */

@@ -7,13 +7,13 @@ import { databaseIn, SET, withReplicaSet } from "#test/support/fleet/replica-set
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
 import { makeMember } from "#test/support/registry-log.ts";
 
-/** Creates a database with one replica on a cluster of `hosts`, which then grows to `grownTo`. */
-function fixture({ hosts = 1, grownTo = 3, isManaged = true, engines = ["redis"] } = {}) {
+/** Creates a database with one replica on one host, whose cluster then grows to `grownTo`. */
+function fixture({ grownTo = 3, isManaged = true, engines = ["redis"] } = {}) {
   const set = { name: "shop", ...(isManaged && { copies: 1 }) };
-  const log = withReplicaSet(["a"], { hosts, engine: "redis", set });
+  const log = withReplicaSet(["a"], { hosts: 1, engine: "redis", set });
   const grant = { replicaset: SET, term: 0, node: "a", position: null, version: 1, reason: "new" };
   log.must({ type: "master.grant", ...grant });
-  for (let n = hosts + 1; n <= grownTo; n += 1) {
+  for (let n = 2; n <= grownTo; n += 1) {
     log.must({ type: "member.add", member: makeMember(n) });
     log.must({ type: "member.activate", peer: `peer-${n}` });
   }
@@ -45,7 +45,6 @@ test("a database from the cluster's first host is advised to grow once there are
 
 test.each([
   ["in a cluster of two hosts", { grownTo: 2 }],
-  ["that was created among three hosts", { hosts: 3 }],
   ["that was assembled by hand", { isManaged: false }],
 ])("a single replica %s gets no advice", (_, options) => {
   expect(fixture(options).advice()).toEqual([]);

@@ -1,8 +1,10 @@
 import { expect, test } from "vitest";
 
 import { listeningOf } from "#shared/instances/listen-addresses.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { endingDirectWrites } from "#shared/registry/level-6/readers.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { planHaproxy, type HostSettings } from "#shared/scaling-groups/haproxy/host-plan.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
@@ -29,6 +31,14 @@ function addBalancedGroup(log: RegistryLog, port: number): string {
   const binding = { binding: id, policy: id, enabled: true, address: "10.0.0.1" };
   log.must({ type: "elasticcluster.attach", id, ...binding, usesDefaultHosts: true });
   return id;
+}
+
+function addRedis(log: RegistryLog, fields: Partial<CommandOf<"replicaset.create">>): void {
+  log.must({ type: "zone.create", name: "zone" });
+  log.must({ type: "member.update", peer: "peer-1", engines: [{ uuid: "a", name: "a", engine: "redis" }] });
+  log.must({ type: "node.register", uuid: "a", zone_id: 1, uri: "a:6379", cfg: {} });
+  log.must({ type: "replicaset.create", uuid: SET, nodes: [{ uuid: "a", master: true }], ...fields });
+  log.must({ type: "config.apply" });
 }
 
 function ipv6PortsOf(log: RegistryLog, ipv6: HostSettings["ipv6"]): number[] {
@@ -99,12 +109,7 @@ test("the raise opens no port to IPv6, and closes none", () => {
 test("the exemption of a safe Redis from level 3 ends on request, or with the raise", () => {
   const withExemptRedis = (): RegistryLog => {
     const log = withOlderHosts(1, 3);
-    log.must({ type: "zone.create", name: "zone" });
-    log.must({ type: "member.update", peer: "peer-1", engines: [{ uuid: "a", name: "a", engine: "redis" }] });
-    log.must({ type: "node.register", uuid: "a", zone_id: 1, uri: "a:6379", cfg: {} });
-    const nodes = [{ uuid: "a", master: true }];
-    log.must({ type: "replicaset.create", uuid: SET, nodes, promise: "safe", port: 10_000 });
-    log.must({ type: "config.apply" });
+    addRedis(log, { promise: "safe", port: 10_000 });
     log.must({ type: "level.raise", to: 5 });
     raiseTo(log, 6);
     expect(log.state.cluster).toMatchObject({ directWriteSets: [SET] });
@@ -120,4 +125,24 @@ test("the exemption of a safe Redis from level 3 ends on request, or with the ra
       ...endingDirectWrites(log.state, { direct_writes: false }),
     });
   expect(asked.state.cluster).toMatchObject({ directWriteSets: [] });
+});
+
+test.each([
+  [2, undefined],
+  [3, true],
+])("whether the raise records one replica among %i hosts as a choice", (hosts, isChosen) => {
+  const log = withOlderHosts(hosts, 5);
+  addRedis(log, { name: "shop", copies: 1 });
+  log.must({
+    type: "master.grant",
+    replicaset: SET,
+    term: 0,
+    node: "a",
+    position: null,
+    version: 1,
+    reason: "new",
+  });
+  raiseAndReload(log);
+  const records = [databaseOf(log.state, SET)?.record, log.state.replicaSets.get(SET)];
+  expect(records.map((one) => one?.isSingleByChoice)).toEqual([isChosen, isChosen]);
 });

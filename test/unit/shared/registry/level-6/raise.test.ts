@@ -96,10 +96,10 @@ describe("a scaling group from 0.4.0", () => {
     expect(groupOf(raised(withGroup({ count })))).toMatchObject({ desired: size, maxSize: size });
   });
 
-  test("stays as it is if the Senlin API made it", () => {
+  test("gets no desired state if the Senlin API made it", () => {
     const log = withGroup({ isNative: false });
     const before = groupOf(log);
-    expect(groupOf(raised(log))).toBe(before);
+    expect(groupOf(raised(log))).toEqual({ ...before, isIpv4Only: true });
   });
 
   test("is the same after a recovery from a backup of 0.4.0 as after the raises", () => {
