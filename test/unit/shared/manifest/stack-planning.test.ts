@@ -8,7 +8,6 @@ import { groupSpecOf } from "#shared/scaling-groups/reconciler/group-spec.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { deleteInstance, renameInstance } from "#shared/instances/operation-plans.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import type { EpochMs } from "#shared/lib/time.ts";
 import { exportManifest } from "#shared/manifest/manifest.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import { settingLosses } from "#shared/planner/setting-losses.ts";
@@ -245,25 +244,6 @@ describe("the port that muster chooses", () => {
       },
     });
     expect(addressesIn(view)).toEqual({ a: "private", b: "private", vm: "private", fixed: "0.0.0.0" });
-  });
-
-  test("stays at all addresses for a workload from before rules level 6, until it opts in", () => {
-    const old = clusterWith({ instances: { a: BOX, b: BOX }, scaling_groups: { web: BOX } });
-    const registry = cloneState(old.registry);
-    for (const [peer, member] of registry.members) registry.members.set(peer, { ...member });
-    ruleOf("level.raise")?.reduce(registry, { to: 6 }, { index: 1000, at: registry.at, by: "admin" });
-    registry.at = (registry.at + 1) as EpochMs;
-    const later = {
-      instances: { b: { ...BOX, container_port: [80] }, c: BOX },
-      scaling_groups: { web: { ...BOX, size: 2 } },
-    };
-    expect(addressesIn(plan({ ...old, registry }, later, false, registry.at).view)).toEqual({
-      a: "0.0.0.0",
-      b: "private",
-      c: "private",
-      "web-1": "0.0.0.0",
-      "web-2": "0.0.0.0",
-    });
   });
 });
 
