@@ -54,7 +54,7 @@ const READERS: Readonly<Record<string, readonly string[]>> = {
     "encryptionOverhead",
   ],
   "agent/controllers/login-key-rotation.ts": ["LoginEncryption"],
-  "shared/registry/level-6/rewrite-shards.ts": ["rewriteImplicitShards"],
+  "shared/registry/level-6/rewrite-replica-sets.ts": ["rewriteReplicaSets"],
 };
 
 /** The files that store, copy, check or count every table alike. */

@@ -291,7 +291,7 @@ async function forgetDefaults(file: string, fields: object = {}): Promise<void> 
 test("in a unit without the memory controller, a process is killed at its limit unless it started without that", async () => {
   using units = new FakeSystemdUnits();
   await using harness = await createProcessHarness(null, units);
-  const start = async (driver: Runner, n: number, memory: number) =>
+  const start = async (driver: typeof harness.driver, n: number, memory: number) =>
     driver.start({ ...(await harness.launch(n)), system: "hoarder", memory });
   for (const n of [1, 2]) await start(harness.driver, n, 4096);
   await harness.driver[Symbol.asyncDispose]();
