@@ -4,6 +4,8 @@ import { Nullable } from "#shared/model/nullable.ts";
 import { RebootObstacle } from "#shared/model/reboot-obstacle.ts";
 import { OutdatedWorkload } from "#shared/model/replaced-files.ts";
 
+export { describeDefaults } from "#shared/model/start-defaults.ts";
+
 export const OutdatedQuery = Type.Object({
   host: Type.Optional(Type.String({ maxLength: 253, description: "Ask only this host." })),
 });

@@ -13,10 +13,9 @@ import {
 import { failureOf, waitForJobEnd, type JobRequest } from "#agent/cli/command/jobs.ts";
 import { printLine } from "#agent/cli/output/terminal-output.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
-import type { OutdatedList, PlannedRestart } from "#shared/contract/patching.ts";
+import { describeDefaults, type OutdatedList, type PlannedRestart } from "#shared/contract/patching.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { describeDefaults } from "#shared/model/start-defaults.ts";
 
 /** How long the agent that serves this command may be away, since it may be among the restarted. */
 const AWAY_MS_MAX = 120_000;
