@@ -221,7 +221,7 @@ const TABLE = {
     "who may connect to instance and replica ports: members, and further networks (CIDR); an empty list admits everyone; see docs/guides/NETWORKS.md",
   ),
   image_retention: choice(
-    "whether to remove old unused image versions that `muster apply` added; auto is on, unless the cluster was created before 0.6; only for the whole cluster; see docs/guides/IMAGES.md",
+    "whether to remove old unused image versions that `muster apply` added; auto is on; only for the whole cluster; see docs/guides/IMAGES.md",
     ["auto", "on", "off"],
     "auto",
   ),

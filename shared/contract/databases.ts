@@ -238,8 +238,7 @@ export const DatabaseChange = Type.Object({
   ),
   direct_writes: Type.Optional(
     Type.Literal(false, {
-      description:
-        "Makes a `safe` Redis from 0.3.0 refuse writes that bypass its port, permanently. Since 0.5.0.",
+      description: "Has no effect, because every `safe` Redis refuses writes that bypass its port.",
     }),
   ),
   /** Rotates the application password; a GET returns the new one. */
@@ -343,7 +342,7 @@ export const DatabaseAccess = Type.Object({
     }),
   ),
   tls: Type.Optional(Tls),
-  /** Whether this is a `safe` Redis from 0.3.0 that still accepts writes that bypass its port. */
+  /** Always false. The CLI of 0.6.0 needs it for `--refuse-direct-writes`. */
   keeps_direct_writes: Type.Boolean(),
   /** The Redis that the database follows until its cut-over; null for none. */
   source: Nullable(Type.String()),

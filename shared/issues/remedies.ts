@@ -117,19 +117,6 @@ export function scaleDatabase(set: Named, replicas: number): Remedy {
   );
 }
 
-export function refuseDirectWrites(set: Named): Remedy {
-  return remedy(
-    `databases change ${cliName(set)} --refuse-direct-writes`,
-    {
-      label: "Refuse direct writes",
-      done: `Database ${set.name} accepts writes only on its port`,
-      role: "admin",
-      warning: `Clients that bypass the port of ${set.name} can no longer write. This cannot be undone.`,
-    },
-    { method: "PATCH", path: setPath(set), body: { direct_writes: false } },
-  );
-}
-
 export function raiseMemoryLimit(set: Named, mebibytes: number): Remedy {
   return remedy(
     `databases change ${cliName(set)} --memory ${mebibytes}M`,

@@ -1,8 +1,6 @@
 import { isBackupLate } from "#shared/databases/backup-policy.ts";
 import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { hasOldDisks } from "#shared/registry/queries/backup-intervals.ts";
 
 import { lostInstances } from "./lost-data.ts";
 import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
@@ -42,14 +40,10 @@ export function uncoveredDataIssues(context: IssueContext): DetectedIssue[] {
   const { registry } = context;
   const lost = new Set(lostInstances(context));
   const gapOf = gapFinder(context);
-  const gaps = Map.groupBy(storedDisks(registry), (one) => {
-    const gap = lost.has(one.instance) ? null : gapOf(one);
-    // `backups_stay_on_hosts` advises of an older instance whose backups stay on its host.
-    return gap === null || isUnderRule(context, one) ? gap : gap === "on_host" ? null : "older";
-  });
+  const gaps = Map.groupBy(storedDisks(registry), (one) => (lost.has(one.instance) ? null : gapOf(one)));
   return [...gaps].flatMap(([gap, all]): DetectedIssue[] => {
     if (gap === null) return [];
-    const text = gap === "older" ? OLDER : TEXTS[gap];
+    const text = TEXTS[gap];
     const owners = ownersOf(all);
     const [only] = all.length === 1 ? all : [];
     return [
@@ -66,12 +60,6 @@ export function uncoveredDataIssues(context: IssueContext): DetectedIssue[] {
   });
 }
 
-const OLDER = {
-  ...TEXTS.unscheduled,
-  kind: "backups_lack_older_disks",
-  summary: "There are no regular backups of the volumes or disks of",
-} as const;
-
 /** Names the data that needs backups, and whose hosts all keep those to themselves. */
 export function dataBackedUpOnHosts(context: IssueContext): string[] {
   const staysOnHosts = (hosts: readonly MemberId[]) =>
@@ -83,12 +71,6 @@ export function dataBackedUpOnHosts(context: IssueContext): string[] {
     ({ intervalH = 0, hosts }) => intervalH > 0 && staysOnHosts(hosts.slice(0, 1)),
   );
   return [...databases.map(({ name }) => `database ${name}`), ...ownersOf(disks)];
-}
-
-/** Whether a gap is a warning. An upgrade must not turn the status of what already exists into one. */
-function isUnderRule({ registry }: IssueContext, { instance, intervalH }: StoredDisks): boolean {
-  const hasOptedIn = intervalH !== undefined && !INSTANCE_KINDS[instance.kind].isVm;
-  return hasOptedIn || !hasOldDisks(registry, instance);
 }
 
 function gapFinder(context: IssueContext): (disks: StoredDisks) => Gap | null {

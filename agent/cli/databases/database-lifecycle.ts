@@ -253,7 +253,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       (text) => (text === "default" ? text : wholeNumber(0, 8760)(text.replace(/h$/i, ""))),
     )
     .option("--accept-collation", "record that a PostgreSQL was reindexed after its hosts' collation changed")
-    .option("--refuse-direct-writes", "make a `safe` Redis from 0.3.0 accept writes only on its port")
+    .option("--refuse-direct-writes", "has no effect: every `safe` Redis accepts writes only on its port")
     .option("--new-password", "replace the application's password at once; see also `logins rotate`")
     .option("--force", "apply the change even if it evicts data, or strands or doubles buckets")
     .action(async (name: string, more: readonly string[], options: ConnectionOptions & ChangeOptions) => {

@@ -55,6 +55,8 @@ import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
 import { containerOf } from "./container/own-network.ts";
+import { ALL_START_DEFAULTS, StartDefaultNames } from "#shared/model/start-defaults.ts";
+import { defaultsOfLauncher, missingDefaultsOf } from "./missing-defaults.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
 import { ProgramChecks } from "./program-checks.ts";
@@ -88,6 +90,7 @@ const StartRecord = Type.Object({
   /** ID of the host boot in which the process started. Not recorded by agents before 0.3.0. */
   boot: Type.Optional(Type.String()),
   delivery: Type.Optional(Delivery),
+  defaults: Type.Optional(StartDefaultNames),
 });
 type StartRecord = Readonly<Static<typeof StartRecord>>;
 
@@ -149,7 +152,10 @@ export class ProcessDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const tracked = await this.#find(uuid);
     if (tracked === null) return { state: "absent" };
-    if (isAlive(tracked.identity)) return runningStatusOf(tracked.started);
+    if (isAlive(tracked.identity)) {
+      const defaults = tracked.started.defaults ?? (await defaultsOfLauncher(tracked.identity.pid));
+      return { ...runningStatusOf(tracked.started), ...missingDefaultsOf(defaults) };
+    }
     const { run, memory, boot = tracked.identity.bootId } = tracked.started;
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
     if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: HOST_RESTARTED };
@@ -230,6 +236,7 @@ export class ProcessDriver implements Runner {
       ...assigned,
       groups: [...cgroups],
       boot: currentBoot(),
+      defaults: [...ALL_START_DEFAULTS],
       ...(launch.delivery && { delivery: launch.delivery }),
     };
     try {

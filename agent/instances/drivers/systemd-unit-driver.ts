@@ -12,6 +12,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { FurtherPorts, HOST_RESTARTED } from "#shared/model/instance-reports.ts";
+import { ALL_START_DEFAULTS, StartDefaultNames } from "#shared/model/start-defaults.ts";
 import type { InstanceUsage, ImageSetting } from "#agent/ports/instances.ts";
 import { describeExit } from "#agent/host/supervision/process-exit.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/host/supervision/process-identity.ts";
@@ -42,6 +43,7 @@ import { containerOf } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
 import { hasMemoryController, MEMORY_POLL_MS, outOfMemoryReason } from "./memory-limits.ts";
+import { defaultsOfUnit, missingDefaultsOf } from "./missing-defaults.ts";
 import { findOverMemoryLimit } from "./process-stats.ts";
 import { ProgramChecks } from "./program-checks.ts";
 import { pauseUnit, type PauseOptions, type WritePause } from "./write-pause.ts";
@@ -68,7 +70,8 @@ const StartRecord = Type.Object({
   boot: Type.String(),
   folders: Type.Array(Type.Object({ path: Type.String(), names: Type.Array(Type.String()) })),
   delivery: Type.Optional(Delivery),
-  /** See `Provisions`. */
+  defaults: Type.Optional(StartDefaultNames),
+  /** See `defaultsOfUnit`. */
   enforcesMemory: Type.Optional(Type.Literal(true)),
 });
 type StartRecord = Readonly<Static<typeof StartRecord>>;
@@ -131,8 +134,14 @@ export class IsolatedDriver implements Runner {
   async inspect(uuid: string): Promise<DriverStatus> {
     const record = await this.#loadRecord(uuid);
     if (record === null) return this.#deps.unisolated.inspect(uuid);
-    if (isAlive(record))
-      return { ...runningStatusOf(record), ...(this.#overLimit.has(uuid) && { isOverLimit: true }) };
+    if (isAlive(record)) {
+      const byKernel = this.#unlimited.has(uuid) ? [] : ["memory_limit"];
+      return {
+        ...runningStatusOf(record),
+        ...missingDefaultsOf([...defaultsOfUnit(record), ...byKernel]),
+        ...(this.#overLimit.has(uuid) && { isOverLimit: true }),
+      };
+    }
     const { run } = record;
     const known = this.#ended.get(uuid);
     if (known !== undefined) return known;
@@ -199,7 +208,7 @@ export class IsolatedDriver implements Runner {
       ...identity,
       boot,
       folders: isLocal ? directories : [],
-      ...(launch.enforcesMemory && { enforcesMemory: true as const }),
+      defaults: [...ALL_START_DEFAULTS],
     };
     await this.#saveRecord(uuid, { ...record, ...(launch.delivery && { delivery: launch.delivery }) });
     this.#watch(uuid, record);
@@ -426,7 +435,7 @@ export class IsolatedDriver implements Runner {
     );
     for (const [uuid, record] of watched) {
       if (!over.has(record.pid)) this.#overLimit.delete(uuid);
-      else if (!record.enforcesMemory) this.#overLimit.add(uuid);
+      else if (!defaultsOfUnit(record).includes("memory_limit")) this.#overLimit.add(uuid);
       else if (isAlive(record)) {
         writeStopMarker(this.#path(uuid, OUT_OF_MEMORY_MARKER));
         await this.#deps.privileged({ do: "signal", unit: unitOf(uuid), signal: "SIGKILL" });

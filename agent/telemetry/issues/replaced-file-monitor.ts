@@ -40,6 +40,8 @@ interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   /** Reads the memory maps of all of this host's workloads. */
   readonly scan: () => Promise<readonly ScanResult[]>;
+  /** Returns the instances that wait for a default. Requests list them too, because gossip lags behind a restart. */
+  readonly pending: () => readonly OutdatedProcess[];
   readonly clock: Clock;
   readonly log: Log;
 }
@@ -96,7 +98,7 @@ export class ReplacedFileMonitor implements OutdatedProcesses, Disposable {
 
   #respond() {
     return this.#update(AGE_MS_MAX.request).then(
-      (processes) => ({ processes: [...processes] }),
+      (processes) => ({ processes: [...processes, ...this.#deps.pending()] }),
       (error: unknown) => ({ failure: errorMessage(error) }),
     );
   }

@@ -3,8 +3,8 @@ import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { rewriteClusterMarkers } from "./cluster-markers.ts";
 import { rewriteJobFilters } from "./rewrite-job-filters.ts";
+import { rewriteReplicaSets } from "./rewrite-replica-sets.ts";
 import { rewriteScalingGroups } from "./rewrite-scaling-groups.ts";
-import { rewriteImplicitShards } from "./rewrite-shards.ts";
 
 // This directory holds all that today's code knows of level 6: the raise, and the readers for a cluster that has yet to
 // rise. Version 0.8.0 deletes it, because its frozen rules contain the raise.
@@ -16,7 +16,7 @@ import { rewriteImplicitShards } from "./rewrite-shards.ts";
 export function raiseToLevel7(state: RegistryState, entry: EntryContext): Touched[] {
   const touched = [
     ...rewriteScalingGroups(state),
-    ...rewriteImplicitShards(state),
+    ...rewriteReplicaSets(state),
     ...rewriteJobFilters(state),
     ...rewriteClusterMarkers(state, entry),
   ];

@@ -16,16 +16,6 @@ export const BACKUPS: MutationGroup = {
   ],
   mutations: [
     {
-      name: "volumes: an upgrade schedules backups of existing volumes",
-      edits: [
-        {
-          file: "shared/registry/queries/backup-intervals.ts",
-          find: " || hasOldDisks(state, instance)",
-          put: "",
-        },
-      ],
-    },
-    {
       name: "volumes: a discarded block keeps its former data in the copy",
       edits: [
         {

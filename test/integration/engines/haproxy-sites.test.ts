@@ -221,7 +221,8 @@ test("new workloads are served at IPv6 addresses too, and older ones on request"
       ),
     );
   expect(await statuses()).toEqual([200, 200, 308]);
-  Object.assign(view.registry.cluster ?? {}, { openPortsUntil: Infinity });
+  for (const workload of [...view.registry.scalingGroups.values(), ...view.registry.instances.values()])
+    Object.assign(workload, { isIpv4Only: true });
   await serve();
   await expect.poll(statuses).toEqual([null, null, null]);
   await serve({ ipv6: "on" });
