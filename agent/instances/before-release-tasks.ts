@@ -13,10 +13,11 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before-release-plans.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { START_FAILURE_MS_MAX } from "#shared/model/one-off-instances.ts";
+import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { parseOrBadRequest, PlainUuid } from "./path-component-validation.ts";
-import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
+import { runOf } from "#shared/registry/queries/tasks.ts";
+import { watchWithoutRun } from "./level-6/release-without-run.ts";
 
 const POLL_MS = 200;
 const CONNECT_MS_MAX = 3000;
@@ -92,28 +93,27 @@ async function acceptsConnections(
   return backends.length === 0;
 }
 
+/** Waits until the leader has ended the run, and gives the job its outcome with the output, which only this host has. */
 async function awaitExit(deps: Deps, { params, signal, appendLog }: HostTask): Promise<null> {
-  const { registry, clock, instances, self } = deps;
+  const { registry, clock, instances } = deps;
   const { uuid, name, timeout_s: timeoutS } = parseOrBadRequest(ExitParams, params);
-  const heading = `The last output of before_release (\`muster logs ${registry.state.instances.get(uuid)?.name ?? name}\` shows more):`;
-  const failed = (what: string, output = ""): AppError =>
-    failure(name, [`its before_release ${what}`, ...(output === "" ? [] : [heading, output])].join("\n"));
-  let seen = { state: "", sinceMs: 0 };
+  const withoutRun = watchWithoutRun(deps, uuid, timeoutS);
   for (; ; await clock.sleep(POLL_MS, signal)) {
-    const { state = "", end, why } = instances.reportOf(uuid) ?? {};
-    if (state === "ended" && end !== undefined) {
-      if (end.code !== 0) throw failed(`failed: ${end.why}`, end.said);
-      if (end.said !== "") for (const line of end.said.split("\n")) appendLog(line);
+    const [run, report] = [runOf(registry.state, uuid), instances.reportOf(uuid) ?? undefined];
+    const ending = run === undefined ? withoutRun(report) : isActiveRun(run) ? null : run;
+    if (ending === null) continue;
+    const instance = registry.state.instances.get(uuid);
+    // An agent that has just restarted has no report yet.
+    const output = report?.end?.said ?? (await instances.lastOutputOf(uuid).catch(() => ""));
+    if (ending.exitCode === 0) {
+      if (output !== "") for (const line of output.split("\n")) appendLog(line);
       return null;
     }
-    const instance = registry.state.instances.get(uuid);
-    if (instance?.host !== self || instance.wanted !== "up") throw failed("was stopped");
-    const hold = state === "down" ? holdOf(registry.state, instance) : null;
-    if (hold !== null) throw failed(`does not run, because ${name} ${describeHold(hold)}`);
-    if (state !== seen.state) seen = { state, sinceMs: clock.monotonicMs() };
-    const forMs = clock.monotonicMs() - seen.sinceMs;
-    if (state === "failed" && forMs >= START_FAILURE_MS_MAX) throw failed(`could not be started: ${why}`);
-    if (state === "up" && forMs >= timeoutS * 1000)
-      throw failed(`did not finish within ${timeoutS} s`, await instances.lastOutputOf(uuid));
+    const heading = `The last output of before_release (\`muster logs ${instance?.name ?? name}\` shows more):`;
+    const lines = [
+      `its before_release failed: ${ending.reason}`,
+      ...(output === "" ? [] : [heading, output]),
+    ];
+    throw failure(name, lines.join("\n"));
   }
 }

@@ -6,7 +6,7 @@ import type { AttachedCommand } from "#agent/ports/instances.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { encodeFrame, FRAME, startFrame } from "#shared/contract/exec-frames.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { awaitsCommand } from "#shared/model/one-off-instances.ts";
+import { awaitsCommand } from "#shared/registry/queries/instance-owners.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { CONTAINER_INIT_PATH } from "./drivers/driver-interface.ts";
 import type { HostDrivers } from "./host-drivers.ts";

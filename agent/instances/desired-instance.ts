@@ -6,7 +6,7 @@ import { optionsOf, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { DesiredInstance } from "./drivers/driver-interface.ts";
 import { hvparamsInEffect } from "#shared/model/hypervisor-parameters.ts";
-import { awaitsCommand } from "#shared/model/one-off-instances.ts";
+import { awaitsCommand } from "#shared/registry/queries/instance-owners.ts";
 import { cpuLimitOf } from "#shared/model/vcpus.ts";
 
 /** Builds the instance description that is passed to a driver on this host. */

@@ -5,7 +5,8 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { consecutiveExits, restartDelayMs } from "#agent/host/supervision/restart-delay.ts";
 import { isKind } from "#shared/errors/app-error.ts";
-import { ONE_OFF_STARTED, oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { changeOf } from "#shared/registry/level-6/instance-metadata.ts";
+import { hasOneOffStarted, runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
   exitReasonOf,
@@ -243,7 +244,7 @@ export class ReconcileSteps {
     const status = await driver.inspect(this.#uuid);
     if (status.state !== "up" && holdOf(this.#deps.registry.state, instance) !== null)
       return this.#awaitRelease(instance, status, signal);
-    if (oneOffOwnerOf(instance) !== undefined) return this.#runOnce(instance, driver, status, signal);
+    if (runOwnerOf(instance) !== undefined) return this.#runOnce(instance, driver, status, signal);
     const requestedRun = Math.max(instance.started, instance.restarted);
     if (status.state === "up") {
       const isCurrent =
@@ -300,7 +301,7 @@ export class ReconcileSteps {
     signal: AbortSignal,
   ): Promise<ReconcileOutcome> {
     if (status.state === "up") return this.#reconcileRunning(instance, driver, status);
-    const mayHaveRun = instance.metadata[ONE_OFF_STARTED] !== undefined && !this.#isClaiming;
+    const mayHaveRun = hasOneOffStarted(instance) && !this.#isClaiming;
     if (status.state === "absent" && !mayHaveRun) return this.#start(instance, driver, signal);
     await driver.kill(this.#uuid);
     const why = this.#owner.reportedFailure() || "its host has no record of how it ended";
@@ -309,15 +310,15 @@ export class ReconcileSteps {
   }
 
   /** Records in the registry that a one-off instance starts, since a power loss may erase the host's own record. */
-  async #claimRun(): Promise<void> {
+  async #claimRun(instance: Instance): Promise<void> {
     const { registry } = this.#deps;
-    const [uuid, { metadata = {} } = {}] = [this.#uuid, this.#instance];
-    if (metadata[ONE_OFF_STARTED] !== undefined && !this.#isClaiming) throw new StaleRegistryError();
+    const { uuid } = instance;
+    if (hasOneOffStarted(instance) && !this.#isClaiming) throw new StaleRegistryError();
     const wasClaiming = this.#isClaiming;
     // A claim whose response is lost may have committed.
     this.#isClaiming = true;
     const { result } = await registry.submit(
-      { type: "instance.change", uuid, metadata: { ...metadata, [ONE_OFF_STARTED]: "true" } },
+      { type: "instance.change", uuid, ...changeOf(instance, { one_off_started: true }) },
       {
         by: "agent",
         timeoutMs: QUORUM_TIMEOUT_MS,
@@ -370,7 +371,7 @@ export class ReconcileSteps {
       await claimDisks(storage.directoryOf(current), current, registry.state);
     const run = Math.max(instance.started, instance.restarted);
     const desired = desiredInstanceOf(registry.state, self, current);
-    if (oneOffOwnerOf(current) !== undefined) await this.#claimRun();
+    if (runOwnerOf(current) !== undefined) await this.#claimRun(current);
     const up = await driver.start({ ...desired, run, ...paths, ...provisions, untilMs });
     timings.endPhase("program");
     this.startTimings = timings;

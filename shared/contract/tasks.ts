@@ -65,7 +65,7 @@ const Time = Type.Integer();
 
 export const RunView = Type.Object({
   id: Type.Integer(),
-  /** One of these two is null: a run belongs to a task, or is a command in a scaling group. */
+  /** A run belongs to a task, or is a command in a scaling group. For a `before_release`, both are null. */
   task: Nullable(Text),
   scaling_group: Nullable(Text),
   number: Type.Integer(),

@@ -18,11 +18,15 @@ const tasks: Describer<Task> = {
 /** A user's command is not quoted, since its arguments may hold secrets. */
 function describeRun(run: Run): string | false {
   const { owner, number, status, by, reason, missedCount = 1 } = run;
-  const subject =
-    owner.kind === "task" ? `task ${owner.name}: run ${number}` : `${owner.name}: a command of ${by}`;
+  const subject = {
+    task: `task ${owner.name}: run ${number}`,
+    group: `${owner.name}: a command of ${by}`,
+    release: `${owner.name}: before_release`,
+  }[owner.kind];
   if (isActiveRun(run))
     return (
       status === "running" &&
+      owner.kind !== "release" &&
       `${subject} started${by === null || owner.kind !== "task" ? "" : `, requested by ${by}`}`
     );
   if (status === "missed")
@@ -32,7 +36,7 @@ function describeRun(run: Run): string | false {
     );
   // The end of a command's session stops its instance, and only its user gets the exit code.
   if (status === "stopped")
-    return `${subject} ${owner.kind === "task" ? `was ${reason || status}` : "ended"}`;
+    return `${subject} ${owner.kind !== "group" ? `was ${reason || status}` : "ended"}`;
   return status === "succeeded" ? `${subject} succeeded` : because(`${subject} failed`, reason);
 }
 

@@ -1,4 +1,5 @@
-import { BEFORE_RELEASE_OF, oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
+import { isStandalone } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
@@ -30,20 +31,17 @@ const INSTANCE_FIELDS = {
   diskTemplate: "disk_template",
 };
 
-const isInGroup = ({ metadata }: Instance): boolean => "elastic_node" in metadata;
-const isStandalone = (one: Instance): boolean => !isInGroup(one) && oneOffOwnerOf(one) === undefined;
-
 /** A group's instances are described by their nodes, except where they run. */
 const instances: Describer<Instance> = {
   created(instance, { state }) {
-    const { name, host, metadata } = instance;
+    const { name, host } = instance;
     const where = host === null ? "" : ` on ${nameOf(state, host)}`;
-    const released = metadata[BEFORE_RELEASE_OF];
-    if (released !== undefined) return [`${released}: before_release runs as ${name}${where}`];
+    const owner = runOwnerOf(instance);
+    if (owner?.kind === "release") return [`${owner.name}: before_release runs as ${name}${where}`];
     return [isStandalone(instance) && `instance ${name} was created${where}`];
   },
   changed(before, after, { state }) {
-    if (oneOffOwnerOf(after) !== undefined || after.deleting) return [];
+    if (runOwnerOf(after) !== undefined || after.deleting) return [];
     const group = state.scalingGroups.get(groupNodeOf(state, after.uuid)?.cluster ?? "");
     const subject = `${group === undefined ? "" : `${group.name}: `}instance ${after.name}`;
     const from = before.host ?? before.former;
@@ -51,7 +49,7 @@ const instances: Describer<Instance> = {
       after.host !== null &&
       after.host !== from &&
       `${subject} ${from === null ? "was placed on" : `moved from ${nameOf(state, from)} to`} ${nameOf(state, after.host)}`;
-    if (isInGroup(after)) return [moved];
+    if (!isStandalone(after)) return [moved];
     const outcomes = { up: "was started", down: "was stopped", offline: "was taken offline" };
     return [
       renamed("instance", before, after),

@@ -1,6 +1,8 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
-import { BEFORE_RELEASE_OF, oneOffOwnerOf, REFERENCES_MS_MAX } from "#shared/model/one-off-instances.ts";
+import { REFERENCES_MS_MAX, type ReleaseOwner } from "#shared/model/one-off-instances.ts";
+import { releaseAt, releaseOwnerIn } from "#shared/registry/level-6/instance-metadata.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import { targetsOf, type Targets } from "#shared/registry/queries/workload-references.ts";
 import { JOB_STEP_MS_MAX } from "#shared/registry/limits.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -38,21 +40,21 @@ export function awaitReferencesStep(
   return hostTaskStep(AWAIT_REFERENCES_TASK, host, { ...params }, params.timeout_ms + REPORT_MS);
 }
 
-/** Plans running a one-off instance to its end, and removing it whatever the outcome. */
+/** Plans the run of a `before_release`: shared/tasks/run-steps.ts ends it, and the job then removes its instance. */
 export function runBeforeRelease(
   view: ClusterView,
-  spec: NewInstance,
-  timeoutS: number,
+  order: { readonly wish: NewInstance; readonly timeout_s: number; readonly owner?: ReleaseOwner },
   constraints: PlacementConstraints,
 ): InstancePlan {
-  const { uuid } = spec;
-  const name = oneOffOwnerOf(spec) ?? "";
+  const { wish: spec, timeout_s: timeoutS, owner = releaseOwnerIn(spec.metadata) } = order;
+  const [{ uuid }, { name }] = [spec, owner];
   const busy = whyReleaseIsBusy(view, name);
   if (busy !== null) return refusedPlan(`release ${name}`, busy);
   const [found] = placeNewInstances(view, [spec], constraints);
   if (found === undefined || found.host === null)
     return noCapacityFailure(spec.name, found ?? { host: null, reasons: [] });
   const { host, create, log } = found;
+  const release = { ...create, type: "run.release", host: host.peer, owner, timeout_s: timeoutS } as const;
   const references = targetsOf(view.registry, spec);
   const removal = {
     do: "commands",
@@ -65,7 +67,7 @@ export function runBeforeRelease(
   // The command's time limit does not include the download of its image.
   const limitMs = Math.min(timeoutS * 1000 + DISK_TASK_TIMEOUT_MS, JOB_STEP_MS_MAX);
   const steps: readonly StepSpec[] = [
-    commands(create),
+    commands(releaseAt(view.registry, release, create)),
     awaitReferencesStep(host, { ...references, name, timeout_ms: REFERENCES_MS_MAX }),
     commands({ type: "instance.start", uuid }),
     hostTaskStep(AWAIT_EXIT_TASK, host, { uuid, name, timeout_s: timeoutS }, limitMs),
@@ -100,6 +102,7 @@ export function whyReleaseIsBusy({ registry }: ClusterView, name: string): strin
     : `its before_release is still running as ${running.name}; wait for that job, or cancel it`;
 }
 
-const oneOffsByOwner = defineIndex((one: Instance) =>
-  one.deleting ? [] : [one.metadata[BEFORE_RELEASE_OF]],
-);
+const oneOffsByOwner = defineIndex((one: Instance) => {
+  const owner = runOwnerOf(one);
+  return owner?.kind === "release" && !one.deleting ? [owner.name] : [];
+});

@@ -18,6 +18,7 @@ import { diskLabelOf, RESTORE_RETAINED_TASK, type RestoreRetainedParams } from "
 import { unbackedVolumesOf } from "./unbacked-volumes.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { DELETE_INCARNATION_TASK } from "#shared/registry/queries/stored-incarnations.ts";
+import { nodeIdOf } from "#shared/registry/queries/instance-owners.ts";
 
 const MIB = 2 ** 20;
 
@@ -35,14 +36,14 @@ const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
 
 /** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
 export function instanceLosses(before: Instance, state: State): Loss[] {
-  const { uuid, metadata } = before;
+  const { uuid } = before;
+  const node = nodeIdOf(before);
   const after = state.instances.get(uuid);
   if (after === before || before.deleting) return [];
   const losses = changeLosses(state, before, after);
-  if (metadata["elastic_node"] === undefined)
-    return losses.map((loss) => identifiedBy(loss, loss.text, uuid));
+  if (node === undefined) return losses.map((loss) => identifiedBy(loss, loss.text, uuid));
   // A reconciled group replaces instances without disks at any time, so their number may differ by the confirmation.
-  if (before.disks.length === 0 && state.groupNodes.get(metadata["elastic_node"])?.due !== undefined)
+  if (before.disks.length === 0 && state.groupNodes.get(node)?.due !== undefined)
     return losses.map((loss) => identifiedBy(loss));
   // A scaling group replaces its instances and picks those to delete by itself, so a confirmation covers their number.
   const nameless = changeLosses(state, { ...before, name: "" }, after && { ...after, name: "" });
@@ -57,18 +58,18 @@ function changeLosses(state: State, before: Instance, after: Instance | undefine
 }
 
 function deletionLoss(state: State, instance: Instance): Loss {
-  const { name, disks, metadata } = instance;
+  const { name, disks } = instance;
   const text = isReplaced(state, instance)
     ? `Instance ${name} is replaced by a new instance and loses ${contentOf(disks)}.`
     : `Instance ${name} is deleted with ${contentOf(disks)}.`;
   if (!retainsFiles(state, instance)) return dataLoss(text);
   const restore = (target: string): string => restoreCommand(target, retainedEntryOf(instance));
   const wayBack =
-    metadata["elastic_node"] === undefined
+    nodeIdOf(instance) === undefined
       ? `create ${name} again and run ${restore(name)}, or name another such instance there`
       : `run ${restore("NAME")} with the name of another such instance`;
   // A group without disks replaces its instances with each release.
-  const isRoutine = metadata["elastic_node"] !== undefined && disks.length === 0;
+  const isRoutine = nodeIdOf(instance) !== undefined && disks.length === 0;
   return retainedLoss(text, instance, isRoutine ? undefined : wayBack);
 }
 

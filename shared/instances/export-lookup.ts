@@ -26,13 +26,12 @@ export function findExport(
   return null;
 }
 
-/** The settings, by label, that an import logs if it gives them other values. Metadata values are left out, as they may be secret. */
+/** The settings, by label, that an import logs if it gives them other values. */
 export function comparedSettings(instance: Instance): Record<string, string> {
-  const { tags, metadata, autoBalance, disks, nics } = instance;
+  const { tags, autoBalance, disks, nics } = instance;
   const fields = ["name", "mac", "ip", "mode", "link", "vlan"] as const;
   const settings: (readonly [string, string])[] = [
     ["tags", tags.join(", ")],
-    ["metadata keys", Object.keys(metadata).toSorted().join(", ")],
     ["auto_balance", String(autoBalance)],
     ...disks.map(({ name }, i) => [`disk ${i} name`, name ?? ""] as const),
     ...nics.flatMap((nic, i) => fields.map((field) => [`NIC ${i} ${field}`, nic[field] ?? ""] as const)),
@@ -46,9 +45,7 @@ export function importDifferences(
   instance: Instance,
 ): readonly string[] {
   if (saved === undefined)
-    return [
-      "The export does not record tags, metadata, auto_balance, disk names or NIC settings: check them.",
-    ];
+    return ["The export does not record tags, auto_balance, disk names or NIC settings: check them."];
   const now = comparedSettings(instance);
   return Object.entries(saved)
     .filter(([label, value]) => now[label] !== value)

@@ -7,7 +7,8 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { InstanceNic, type Instance } from "#shared/registry/records/instance.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { ReleaseOwner } from "#shared/model/one-off-instances.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import { awaitOneOff, runBeforeRelease } from "./before-release-plans.ts";
 import type { PlacementConstraints } from "./host-selection.ts";
 import { awaitDeparture, moveInstance } from "./move-plans.ts";
@@ -72,9 +73,14 @@ const KINDS = {
     plan: (view, { wish: spec }, constraints) => createInstance(view, spec, constraints),
   }),
   run_before_release: kind({
-    body: Type.Object({ wish: NewInstanceSchema, where: PlacementRequest, timeout_s: Type.Integer() }),
-    plan: (view, { wish: spec, timeout_s }, constraints) =>
-      runBeforeRelease(view, spec, timeout_s, constraints),
+    body: Type.Object({
+      wish: NewInstanceSchema,
+      where: PlacementRequest,
+      timeout_s: Type.Integer(),
+      /** Absent in the orders of 0.6.0. */
+      owner: Type.Optional(ReleaseOwner),
+    }),
+    plan: runBeforeRelease,
   }),
   import_instance: kind({
     body: Type.Object({
@@ -106,7 +112,7 @@ const KINDS = {
     }),
     plan: (view, { instance, migration, from }, constraints) =>
       withInstance(view, instance, (known) => {
-        if (oneOffOwnerOf(known) !== undefined) return awaitOneOff(known);
+        if (runOwnerOf(known) !== undefined) return awaitOneOff(known);
         return from === undefined || assignedHostOf(known) === from
           ? moveInstance(view, known, { ...constraints, ...(migration && { migration }) })
           : awaitDeparture(view, known, from);

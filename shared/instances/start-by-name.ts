@@ -1,6 +1,6 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
-import { AWAITS_DATA, endOfWait } from "#shared/registry/queries/awaited-data.ts";
+import { endOfWait, isMarked } from "#shared/registry/queries/awaited-data.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
@@ -47,7 +47,7 @@ function liftingSteps(
 ): readonly StepSpec[] {
   const all: Command[] = [
     ...(isRehearsal(registry) ? [{ type: "rehearsal.start", id } as const] : []),
-    ...instances.filter(({ metadata }) => withoutData && AWAITS_DATA in metadata).map(endOfWait),
+    ...instances.filter((one) => withoutData && isMarked(one)).map(endOfWait),
   ];
   return all.length === 0 ? [] : [commands(...all)];
 }

@@ -2,8 +2,8 @@ import { pendingDefaultsOf } from "#shared/instances/pending-defaults.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import {
   fromHostIssues,
   HOST_PROCESSES,
@@ -121,7 +121,7 @@ function ownerOf(registry: State, peer: MemberId, key: string): Owner | null {
   }
   const instance = registry.instances.get(uuid);
   if (instance?.host !== peer || instance.wanted !== "up" || instance.deleting) return null;
-  if (oneOffOwnerOf(instance) !== undefined) return null;
+  if (runOwnerOf(instance) !== undefined) return null;
   const group = registry.scalingGroups.get(groupNodeOf(registry, uuid)?.cluster ?? "");
   return isReconciled(group)
     ? { kind: "scaling_group", id: group.id, name: group.name }

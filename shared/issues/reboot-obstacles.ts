@@ -9,7 +9,7 @@ import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.t
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { HOST_RESTARTED } from "#shared/model/instance-reports.ts";
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import type { RebootObstacle } from "#shared/model/reboot-obstacle.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { databases, type Database } from "#shared/registry/queries/databases.ts";
@@ -175,7 +175,7 @@ function instanceObstacles(
     const others = all.filter((one) => one.host?.peer !== host.peer);
     if (others.length === all.length) return [];
     if ("uuid" in owner) {
-      const task = oneOffOwnerOf(owner);
+      const task = runOwnerOf(owner)?.name;
       if (task !== undefined) return passing(`a run of ${task} has not finished`);
       return { text: `instance ${owner.name} runs only on ${host.name}`, remedy };
     }
@@ -193,7 +193,7 @@ function startingInstances({ registry }: RebootFacts, running: readonly Instance
   const starting = running.filter((one) => {
     const { instance, host, report, status } = one;
     if (host === null || status === "ERROR_nodedown" || status === "ERROR_nodeoffline") return false;
-    if (oneOffOwnerOf(instance) !== undefined || groupNodeOf(registry, instance.uuid)?.work) return false;
+    if (runOwnerOf(instance) !== undefined || groupNodeOf(registry, instance.uuid)?.work) return false;
     const hasCrashed = (report?.end?.why ?? HOST_RESTARTED) !== HOST_RESTARTED;
     return !isReady(one) && !hasCrashed && report?.state !== "failed" && report?.health?.state !== "failing";
   });

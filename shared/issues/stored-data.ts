@@ -1,5 +1,5 @@
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
@@ -59,7 +59,7 @@ export function storedDatabases(registry: Readonly<RegistryState>): StoredDataba
 export function storedDisks(registry: Readonly<RegistryState>): StoredDisks[] {
   return instancesByName(registry).flatMap((instance) => {
     const { name, uuid, kind, disks, deleting, replica } = instance;
-    if (disks.length === 0 || kind === "fake" || deleting || oneOffOwnerOf(instance) !== undefined) return [];
+    if (disks.length === 0 || kind === "fake" || deleting || runOwnerOf(instance) !== undefined) return [];
     const hosts = [diskOwnerOf(instance), replica?.host ?? null].filter((peer) => peer !== null);
     const group = registry.scalingGroups.get(groupNodeOf(registry, uuid)?.cluster ?? "");
     return [{ name, uuid, hosts, instance, group, intervalH: backupIntervalOf(instance) }];

@@ -3,7 +3,8 @@ import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { TASK_TEMPLATE_FIELDS } from "#shared/contract/tasks.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
-import { ownerMetadata, type OutputOwner } from "#shared/model/kept-output.ts";
+import type { RunOwner } from "#shared/model/one-off-instances.ts";
+import { metadataOf } from "#shared/registry/level-6/instance-metadata.ts";
 import { creationOrder, defineInstance } from "./instance-spec.ts";
 import { compact } from "./section.ts";
 
@@ -15,25 +16,11 @@ export interface OneOffContext {
   readonly newUuid: () => string;
 }
 
-interface Naming {
-  readonly owner: string;
-  /** Follows the owner in the instance's name. */
-  readonly purpose: string;
-  /** The metadata key that holds the owner; see shared/model/one-off-instances.ts. */
-  readonly key: string;
-  /** Whose log the output is a part of. Without it, the output ends with the instance. */
-  readonly keptFor?: Omit<OutputOwner, "name">;
-}
-
 /**
  * Describes a stopped one-off instance of a workload, and where it may be placed. The workload's own instances keep
  * their disks and volumes, their fixed port and their addresses. Throws `bad_request`.
  */
-export function oneOffOrder(
-  context: OneOffContext,
-  workload: InstanceSpec,
-  { owner, purpose, key, keptFor }: Naming,
-) {
+export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, owner: RunOwner) {
   const { port: _port, ...params } = workload.params ?? {};
   const spec: InstanceSpec = {
     ...pickFields(workload, [...TASK_TEMPLATE_FIELDS, "hvparams", "host"]),
@@ -42,12 +29,13 @@ export function oneOffOrder(
     auto_balance: false,
     state: "down",
   };
-  const prefix = owner.replaceAll(/[^\w-]/g, "-").slice(0, OWNER_CHARS_MAX);
+  const purpose = owner.kind === "release" ? "release" : "run";
+  const prefix = owner.name.replaceAll(/[^\w-]/g, "-").slice(0, OWNER_CHARS_MAX);
   const instance = defineInstance(context, `${prefix}-${purpose}-${context.newUuid().slice(0, 8)}`, spec);
   const { wish: request, where } = creationOrder(context, instance, spec);
   const { host: likely, ...others } = where;
   return {
-    wish: { ...request, metadata: { [key]: owner, ...(keptFor && ownerMetadata(keptFor)) } },
+    wish: { ...request, metadata: metadataOf(owner) },
     where: { ...others, ...compact({ likely }), ignorePolicy: true },
   };
 }

@@ -12,13 +12,6 @@ export const OutputOwner = Type.Object({
 });
 export type OutputOwner = Readonly<Static<typeof OutputOwner>>;
 
-/** The metadata key with a one-off instance's owner, as `KIND:ID`. */
-export const OUTPUT_OWNER = "muster.owner";
-
-export const ownerMetadata = ({ kind, id }: Omit<OutputOwner, "name">) => ({
-  [OUTPUT_OWNER]: `${kind}:${id}`,
-});
-
 export const KeptOutput = Type.Object({
   uuid: Text,
   name: Text,

@@ -23,7 +23,7 @@ import { COLLECTIONS } from "./tables.ts";
 import { updateRecordVersions } from "./record-versions.ts";
 import { deleteJoinTokens } from "#shared/registry/reducers/join-token.ts";
 import { ancestryAfterRecovery } from "#shared/registry/queries/backup-ids.ts";
-import { AWAITS_DATA, usesData } from "#shared/registry/queries/awaited-data.ts";
+import { usesData } from "#shared/registry/queries/awaited-data.ts";
 import { recoverTasks } from "#shared/registry/reducers/task.ts";
 import { forgetOriginalHosts } from "./forget-original-hosts.ts";
 import { atSupportedLevel } from "./raise-copy.ts";
@@ -226,8 +226,7 @@ function unassignInstances(state: RegistryState): Touched[] {
 /** An instance that an earlier recovery has marked may be stopped for its restore, so it keeps that mark. */
 function markUsersOfData(state: RegistryState): Touched[] {
   const users = instancesByName(state).filter((one) => !one.deleting && usesData(state, one));
-  for (const one of users)
-    state.instances.set(one.uuid, { ...one, metadata: { [AWAITS_DATA]: one.wanted, ...one.metadata } });
+  for (const one of users) state.instances.set(one.uuid, { awaitsData: one.wanted, ...one });
   return users.map(({ uuid }) => recordSet("instances", uuid));
 }
 

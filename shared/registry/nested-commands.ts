@@ -26,5 +26,5 @@ const FORBIDDEN_IN_JOBS =
   /^(?:acme|audit|authority|job|level|user|token|node|login_key|login_token|logins|master|secret|run)\.|^(?:task\.advance|cluster\.create|database\.change|member\.add|replicaset\.reserve_uid|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
 
 export function mayBeInJob(type: string): boolean {
-  return type === "user.declare" || !FORBIDDEN_IN_JOBS.test(type);
+  return type === "user.declare" || type === "run.release" || !FORBIDDEN_IN_JOBS.test(type);
 }

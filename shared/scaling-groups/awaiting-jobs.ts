@@ -4,15 +4,16 @@ import { isJobRunning, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { actionIdOf } from "./action-job-specs.ts";
+import { nodeIdOf } from "#shared/registry/queries/instance-owners.ts";
 
 /** Returns the IDs of the running jobs that change an instance or its scaling group, and of their parents. */
-export function jobsAwaiting(state: Readonly<RegistryState>, { uuid, metadata }: Instance): number[] {
+export function jobsAwaiting(state: Readonly<RegistryState>, instance: Instance): number[] {
   // The node may already belong to the instance's successor.
-  const node = state.groupNodes.get(metadata["elastic_node"] ?? "");
+  const node = state.groupNodes.get(nodeIdOf(instance) ?? "");
   const group = state.scalingGroups.get(node?.cluster ?? "");
   const waiting = group?.desiredState?.waiting.map(({ action }) => action) ?? [];
   const actions = new Set([node?.action, group?.action, ...waiting]);
-  const { object } = lockOf(uuid);
+  const { object } = lockOf(instance.uuid);
   const own = liveJobs(state).filter(
     (job) =>
       isJobRunning(job) && (actions.has(actionIdOf(job)) || job.locks.some((one) => one.object === object)),

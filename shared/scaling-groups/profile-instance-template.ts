@@ -25,6 +25,7 @@ import {
   type ProfileOptions,
 } from "./instance-profile.ts";
 import { vcpusFor, whyInvalidVcpus } from "#shared/model/vcpus.ts";
+import { nodeIdOf } from "#shared/registry/queries/instance-owners.ts";
 
 /** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
@@ -93,9 +94,9 @@ function longParamsOf(params: Readonly<Record<string, string>>): Record<string, 
 /** Returns an instance's parameters, including the long ones from its group node's profile. */
 export function paramsOf(
   { profiles, groupNodes }: Pick<RegistryState, "profiles" | "groupNodes">,
-  { uuid, params, metadata }: Pick<Instance, "uuid" | "params" | "metadata">,
+  { uuid, params, ...instance }: Pick<Instance, "uuid" | "params" | "owner">,
 ): Readonly<Record<string, string>> {
-  const node = groupNodes.get(metadata["elastic_node"] ?? "");
+  const node = groupNodes.get(nodeIdOf(instance) ?? "");
   const profile = node?.instance === uuid ? profiles.get(node.profile) : undefined;
   const known = profile === undefined ? undefined : profileType(profile.type);
   if (profile === undefined || known === undefined) return params;

@@ -13,15 +13,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { oneOffOrder } from "#shared/manifest/one-off-order.ts";
 import { describeScalingGroup } from "#shared/manifest/scaling-group-spec.ts";
-import {
-  COMMAND_OF,
-  ONE_OFF_STARTED,
-  REFERENCES_MS_MAX,
-  START_FAILURE_MS_MAX,
-  TASK_OF,
-} from "#shared/model/one-off-instances.ts";
+import type { InstanceReport } from "#shared/model/instance-reports.ts";
+import { REFERENCES_MS_MAX, START_FAILURE_MS_MAX } from "#shared/model/one-off-instances.ts";
 import { COMMAND_TIMEOUT_S } from "#shared/model/tasks.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
+import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts";
+import { hasOneOffStarted, runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -56,7 +53,10 @@ export interface RunContext {
   readonly newUuid: () => string;
 }
 
-const instancesByTask = defineIndex((one: Instance) => [one.metadata[TASK_OF]]);
+const instancesByTask = defineIndex((one: Instance) => {
+  const owner = runOwnerOf(one);
+  return owner?.kind === "task" ? [owner.name] : [];
+});
 
 /** Returns the next command for an active run, or null if it is to be left alone. */
 export function runStep(context: RunContext, run: Run): RunCommand | null {
@@ -128,7 +128,7 @@ function specOf(view: ClusterView, { owner }: Run): InstanceSpec | null {
 function isPreviousRunStopping({ view, isLost }: RunContext, { owner }: Run): boolean {
   if (owner.kind !== "task") return false;
   return [...instancesByTask(view.registry.instances).get(owner.name)].some(
-    ({ host, former, metadata }) => ONE_OFF_STARTED in metadata && !isLost(host ?? former ?? ""),
+    (one) => hasOneOffStarted(one) && !isLost(one.host ?? one.former ?? ""),
   );
 }
 
@@ -146,12 +146,7 @@ function whyUnready(view: ClusterView, spec: InstanceSpec): string | null {
 
 /** Returns the command that creates a run's instance, or why no host can take it. */
 function placement({ view, newUuid }: RunContext, { owner }: Run, spec: InstanceSpec) {
-  const { wish: request, where } = oneOffOrder({ view, path: [], newUuid }, spec, {
-    owner: owner.name,
-    purpose: "run",
-    key: owner.kind === "task" ? TASK_OF : COMMAND_OF,
-    ...(owner.kind === "task" && { keptFor: owner }),
-  });
+  const { wish: request, where } = oneOffOrder({ view, path: [], newUuid }, spec, owner);
   const [found] = placeNewInstances(view, [{ ...request, wanted: "up" }], constraintsOf(view, where));
   if (found?.host) {
     const { type: _type, ...create } = found.create;
@@ -165,24 +160,49 @@ function placedStep(context: RunContext, run: Run, placed: NonNullable<Run["inst
   const { registry } = view;
   const { start, wait, end } = commandsFor(run);
   const [instance, host] = [registry.instances.get(placed.uuid), nameOf(registry, placed.host)];
+  const { owner, status, timeoutS = registry.tasks.get(owner.id)?.timeoutS ?? COMMAND_TIMEOUT_S } = run;
+  const isOfJob = owner.kind === "release";
+  // The job starts the instance once its databases and addresses accept connections.
+  if (isOfJob && instance && !instance.deleting && instance.started === instance.installed) return null;
   const report = reportOfRun(view, run);
-  if (report?.state === "ended" && report.end !== undefined)
-    return end(report.end.code === 0 ? "" : report.end.why, report.end.code);
-  if (instance?.wanted !== "up") return end("its instance was stopped");
-  // Until a host has recorded the start, another one can take the run.
-  if (!(ONE_OFF_STARTED in instance.metadata) && (isDown(placed.host) || instance.host !== placed.host))
+  const runningMs = status === "running" ? inStatusMs : null;
+  const ending = endingOf(registry, instance, { report, inReportMs, runningMs, timeoutS });
+  if (ending !== null) return end(ending.reason, ending.exitCode);
+  const hasMoved = instance?.host !== placed.host;
+  // Until a host has recorded the start, another one can take the run. A job's steps are bound to the host.
+  if (!isOfJob && instance && !hasOneOffStarted(instance) && (isDown(placed.host) || hasMoved))
     return wait(`${host} does not respond`);
-  if (isLost(placed.host) || instance.host !== placed.host)
+  if (isLost(placed.host) || hasMoved)
     return end(`${host} was lost during the run, which may have done a part of its work`);
-  if (run.status === "running") {
-    const timeoutS = registry.tasks.get(run.owner.id)?.timeoutS ?? COMMAND_TIMEOUT_S;
-    return inStatusMs >= timeoutS * 1000 ? end(`it did not finish within ${timeoutS} s`) : null;
-  }
+  if (status === "running") return null;
   if (report?.state === "up") {
-    if (run.owner.kind === "task") return start;
+    if (owner.kind !== "group") return start;
     return inReportMs >= ATTACH_MS_MAX ? end("no command was attached") : null;
   }
-  if (report?.state === "failed" && inReportMs >= START_FAILURE_MS_MAX)
-    return end(`it could not start on ${host}: ${report.why}`);
   return inStatusMs >= PREPARATION_MS_MAX ? end(`${host} did not start it within an hour`) : null;
+}
+
+interface Progress extends Pick<RunContext, "inReportMs"> {
+  readonly report: InstanceReport | undefined;
+  /** Null until the command runs. */
+  readonly runningMs: number | null;
+  readonly timeoutS: number;
+}
+
+/** Returns how a run ends, according to its instance, or null if it goes on. */
+export function endingOf(
+  registry: ClusterView["registry"],
+  instance: Instance | undefined,
+  { report, inReportMs, runningMs, timeoutS }: Progress,
+): Pick<Run, "reason" | "exitCode"> | null {
+  const failure = (reason: string) => ({ reason, exitCode: null });
+  const { state, end, why } = report ?? {};
+  if (state === "ended" && end) return { reason: end.code === 0 ? "" : end.why, exitCode: end.code ?? null };
+  if (instance?.wanted !== "up") return failure("its instance was stopped");
+  if (runningMs !== null)
+    return runningMs >= timeoutS * 1000 ? failure(`it did not finish within ${timeoutS} s`) : null;
+  if (state === "failed" && inReportMs >= START_FAILURE_MS_MAX)
+    return failure(`it could not start on ${nameOf(registry, instance.host ?? "")}: ${why}`);
+  const hold = state === "down" ? holdOf(registry, instance) : null;
+  return hold && failure(`it does not run, because ${runOwnerOf(instance)?.name} ${describeHold(hold)}`);
 }

@@ -35,7 +35,7 @@ const LISTED_RUNS = 2;
 /** Routes for tasks and their runs. A manifest creates and changes tasks. */
 export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
   const { queries, commands, clock, consoles, registry, diagnostics } = deps;
-  const requestRun = async (request: FastifyRequest, kind: Run["owner"]["kind"], owner: string) => {
+  const requestRun = async (request: FastifyRequest, kind: "task" | "group", owner: string) => {
     const command = { type: "run.request", kind, owner } as const;
     const { result } = await commands.submit(command, writeContext(request));
     return toRunView(queries, requireRun(queries, request, result.value.id));
@@ -86,7 +86,7 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
     });
 
   route("GET /runs/:run", orDeployer(READ_RUN))
-    .describe("getRun", "Get a run of a task or of a command", RUN_PATH)
+    .describe("getRun", "Get a run of a task, a command or a before_release", RUN_PATH)
     .handle(async (request) => toRunView(queries, requireRun(queries, request, request.params.run)));
 
   route("GET /runs/:run/log", orDeployer(READ_LOGS))

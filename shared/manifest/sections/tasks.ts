@@ -10,7 +10,6 @@ import { compact, diff, formatSize, stepsOf, unmask, type Section } from "#share
 import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
 import { maskedSpec } from "#shared/model/instance-fields.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { TASK_OF } from "#shared/model/one-off-instances.ts";
 import { TASK_TIMEOUT_S_DEFAULT, TIME_ZONE_DEFAULT } from "#shared/model/tasks.ts";
 import { allTasks, taskNamed } from "#shared/registry/queries/tasks.ts";
 import { optionsOf } from "#shared/registry/records/instance.ts";
@@ -36,8 +35,8 @@ function defineTask(draft: Draft, path: DocumentPath, name: string, given: TaskS
   const { view, options } = draft;
   const stored = taskNamed(view.registry, name)?.template;
   const spec = unmask(path, pickFields(given, TASK_TEMPLATE_FIELDS), stored, stored && maskedSpec(stored));
-  const naming = { owner: name, purpose: "run", key: TASK_OF };
-  const { wish: run } = oneOffOrder({ view, path, newUuid: options.newUuid }, spec, naming);
+  const owner = { kind: "task", id: "", name } as const;
+  const { wish: run } = oneOffOrder({ view, path, newUuid: options.newUuid }, spec, owner);
   if (INSTANCE_KINDS[run.kind].isVm) throw invalid([...path, "image"], "must be a program or a container");
   const template: TaskTemplate = {
     image: run.system,

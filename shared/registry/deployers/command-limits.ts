@@ -1,21 +1,12 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
-import { BEFORE_RELEASE_OF, isRun } from "#shared/model/one-off-instances.ts";
-import { instanceNamed, isStandalone } from "#shared/registry/queries/instances.ts";
-import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
+import { OPTION_NAMES } from "#shared/registry/records/instance.ts";
 import type { Outcome } from "#shared/registry/reducers/result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { accessOf, refusedPartOf, type Holdings } from "./field-limits.ts";
 import { ownImageFilter, whyNoNewVersion } from "./own-images.ts";
-import {
-  outOfScope,
-  ownGroups,
-  ownsGroup,
-  ownsInstance,
-  ownsRun,
-  ownTasks,
-  type Deployer,
-} from "./own-objects.ts";
+import { outOfScope, ownsGroup, ownsInstance, ownsRun, ownTasks, type Deployer } from "./own-objects.ts";
 import {
   fieldsOfInstance,
   deployedReleases,
@@ -105,39 +96,29 @@ function runnablePart({ networks }: State, fields: WorkloadFields): WorkloadFiel
   return { ...pickFields(fields, ["image", "params", ...OPTION_NAMES]), nics };
 }
 
-/** Returns the releases of the deployer's object whose `before_release` an instance runs. */
-function ownerReleasesOf(state: State, deployer: Deployer, instance: Instance): WorkloadFields[] {
-  const owner = isRun(instance) ? undefined : instance.metadata[BEFORE_RELEASE_OF];
-  const namesake = owner === undefined ? undefined : instanceNamed(state, owner);
-  const isOwn = namesake !== undefined && isStandalone(namesake) && ownsInstance(state, deployer, namesake);
-  return [
-    ...ownGroups(state, deployer).flatMap((one) => (one.name === owner ? releasesOfGroup(state, one) : [])),
-    ...(isOwn ? [fieldsOfInstance(namesake)] : []),
-  ];
+/** Returns the deployer's workload whose `before_release` an instance runs, if any. */
+function releasedBy(state: State, deployer: Deployer, uuid: unknown) {
+  const owner = runOwnerOf(state.instances.get(String(uuid)) ?? {});
+  if (owner?.kind !== "release" || !ownsRun(state, deployer, { owner })) return undefined;
+  return owner.workload === "group" ? state.scalingGroups.get(owner.id) : state.instances.get(owner.id);
 }
 
-const createsOneOff: Guard = (state, deployer, { uuid, name }) => {
+const runsBeforeRelease: Guard = (state, deployer, { uuid, name }) => {
   const holdings = holdingsOf(state, deployer);
   return () => {
-    const instance = state.instances.get(String(uuid));
-    const formers = instance === undefined ? [] : ownerReleasesOf(state, deployer, instance);
-    if (instance === undefined || formers.length === 0) return forbidden(`create instance ${String(name)}`);
+    const [instance, workload] = [state.instances.get(String(uuid)), releasedBy(state, deployer, uuid)];
+    if (instance === undefined || workload === undefined) return forbidden(`create instance ${String(name)}`);
+    const formers = "uuid" in workload ? [fieldsOfInstance(workload)] : releasesOfGroup(state, workload);
     return checkChange(
-      { state, holdings, workload: instance.metadata[BEFORE_RELEASE_OF] ?? "" },
+      { state, holdings, workload: workload.name },
       formers.map((one) => runnablePart(state, one)),
       runnablePart(state, fieldsOfInstance(instance)),
     );
   };
 };
 
-/** Lets a job drive the one-off instance that it has created, even if another object has the owner's name too. */
-function oneOffOr(otherwise: Guard): Guard {
-  return (state, deployer, command) => {
-    const instance = state.instances.get(String(command["uuid"]));
-    const isOwn = instance !== undefined && ownerReleasesOf(state, deployer, instance).length > 0;
-    return isOwn ? null : otherwise(state, deployer, command);
-  };
-}
+const deletesInstance: Guard = (state, deployer, { uuid }) =>
+  releasedBy(state, deployer, uuid) === undefined ? forbidden("delete an instance") : null;
 
 const addsImage: Guard = (state, deployer, { name }) => {
   const reason = whyNoNewVersion(state, deployer, String(name));
@@ -150,14 +131,16 @@ const IN_JOBS: ReadonlyMap<string, Guard> = new Map<string, Guard>([
   ["scalinggroup.restart", changesGroup()],
   ["scalinggroup.roll_back", changesGroup({ isRollback: true })],
   ["task.define", changesTask],
-  ["instance.create", createsOneOff],
+  ["run.release", runsBeforeRelease],
+  // A plan at level 6 has this in place of `run.release`. At level 7, its instance has no owner and is refused.
+  ["instance.create", runsBeforeRelease],
   ["instance.change", changesInstance],
   ["instance.reinstall", changesInstance],
   ["instance.made", changesInstance],
   ["instance.restart", changesInstance],
-  ["instance.start", oneOffOr(changesInstance)],
-  ["instance.stop", oneOffOr(changesInstance)],
-  ["instance.delete", oneOffOr(() => forbidden("delete an instance"))],
+  ["instance.start", changesInstance],
+  ["instance.stop", changesInstance],
+  ["instance.delete", deletesInstance],
   ["tags.add", () => forbidden("change tags: only an administrator can do that")],
   ["tags.remove", () => forbidden("change tags: only an administrator can do that")],
 ]);

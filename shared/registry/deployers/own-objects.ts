@@ -1,6 +1,5 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { BEFORE_RELEASE_OF, COMMAND_OF, TASK_OF } from "#shared/model/one-off-instances.ts";
 import { isInScope, objectsIn, type DeployScope } from "#shared/model/user-roles.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -9,9 +8,9 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { instanceNamed, isStandalone } from "#shared/registry/queries/instances.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { clustersNamed, groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
-import { taskNamed } from "#shared/registry/queries/tasks.ts";
+import { runOf, taskNamed } from "#shared/registry/queries/tasks.ts";
 import type { Run, Task } from "#shared/registry/records/task.ts";
-import { outputOwnerOf } from "#shared/registry/queries/kept-outputs.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 
 // Which objects are a deployer's. Reducers use these functions: they are rules of level 6.
 
@@ -36,19 +35,13 @@ export function ownsGroup({ scope }: Deployer, group: ScalingGroup | undefined):
 /** Whether an instance is named in the scope, belongs to such a group, or runs a command for one of its objects. */
 export function ownsInstance(state: State, deployer: Deployer, instance: Instance): boolean {
   if (isStandalone(instance)) return isInScope(deployer.scope, "instances", instance.name);
-  const { [TASK_OF]: task, [COMMAND_OF]: group, [BEFORE_RELEASE_OF]: released = group } = instance.metadata;
-  if (task !== undefined) return isInScope(deployer.scope, "tasks", task);
-  if (released === undefined)
-    return ownsGroup(deployer, state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? ""));
-  // A new workload's `before_release` runs before that workload exists, perhaps under the name of a deployer's object.
-  const owner = outputOwnerOf(state, instance);
-  if (owner === null) return ownsAllNamed(state, deployer, released);
-  return owner.kind === "group"
-    ? ownsGroup(deployer, state.scalingGroups.get(owner.id))
-    : ownStandaloneInstances(state, deployer).some(({ uuid }) => uuid === owner.id);
+  const owner = runOf(state, instance.uuid)?.owner ?? runOwnerOf(instance);
+  return owner === undefined
+    ? ownsGroup(deployer, state.scalingGroups.get(groupNodeOf(state, instance.uuid)?.cluster ?? ""))
+    : ownsRun(state, deployer, { owner });
 }
 
-/** Whether a name that does not say its kind, as a site's or a `before_release`'s, can only mean the deployer's objects. */
+/** Whether a name that does not say its kind, as a site's, can only mean the deployer's objects. */
 export function ownsAllNamed(state: State, deployer: Deployer, name: string): boolean {
   const instance = instanceNamed(state, name);
   const owned = [
@@ -58,14 +51,11 @@ export function ownsAllNamed(state: State, deployer: Deployer, name: string): bo
   return owned.length > 0 && owned.every(Boolean);
 }
 
-export function ownsRun(
-  { scalingGroups }: State,
-  deployer: Deployer,
-  { owner }: Pick<Run, "owner">,
-): boolean {
-  return owner.kind === "task"
-    ? isInScope(deployer.scope, "tasks", owner.name)
-    : ownsGroup(deployer, scalingGroups.get(owner.id));
+export function ownsRun(state: State, deployer: Deployer, { owner }: Pick<Run, "owner">): boolean {
+  if (owner.kind === "task") return isInScope(deployer.scope, "tasks", owner.name);
+  return owner.kind === "release" && owner.workload === "instance"
+    ? ownStandaloneInstances(state, deployer).some(({ uuid }) => uuid === owner.id)
+    : ownsGroup(deployer, state.scalingGroups.get(owner.id));
 }
 
 export function ownTasks(state: State, { scope }: Deployer): Task[] {

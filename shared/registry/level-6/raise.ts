@@ -2,6 +2,7 @@ import type { EntryContext } from "#shared/registry/reducers/define-command.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { rewriteClusterMarkers } from "./cluster-markers.ts";
+import { rewriteInstanceMetadata } from "./rewrite-instance-metadata.ts";
 import { rewriteJobFilters } from "./rewrite-job-filters.ts";
 import { rewriteReplicaSets } from "./rewrite-replica-sets.ts";
 import { rewriteScalingGroups } from "./rewrite-scaling-groups.ts";
@@ -15,6 +16,7 @@ import { rewriteScalingGroups } from "./rewrite-scaling-groups.ts";
  */
 export function raiseToLevel7(state: RegistryState, entry: EntryContext): Touched[] {
   const touched = [
+    ...rewriteInstanceMetadata(state, entry),
     ...rewriteScalingGroups(state),
     ...rewriteReplicaSets(state),
     ...rewriteJobFilters(state),

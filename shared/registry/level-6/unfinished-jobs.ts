@@ -11,11 +11,21 @@ export function jobsBlockingRaise(state: Readonly<RegistryState>): number[] {
   return liveJobs(state)
     .filter(({ id, ops }) => {
       const stages = state.jobStages.get(String(id))?.stages ?? [];
-      return [...ops, ...stages].some(({ steps }) => steps.some(hasRetiredCommand));
+      return [...ops, ...stages].some(({ steps }) => steps.some(needsLevel6));
     })
     .map(({ id }) => id)
     .toSorted((a, b) => a - b);
 }
+
+function needsLevel6(step: unknown): boolean {
+  // The leader may be expanding this order into the steps of level 6.
+  const isRelease =
+    isRecord(step) && isRecord(step["order"]) && step["order"]["what"] === "run_before_release";
+  return isRelease || awaitsBeforeRelease(step) || hasRetiredCommand(step);
+}
+
+export const awaitsBeforeRelease = (step: unknown): boolean =>
+  isRecord(step) && step["work"] === "instances.await-exit";
 
 function hasRetiredCommand(step: unknown): boolean {
   const { commands } = isRecord(step) ? step : {};

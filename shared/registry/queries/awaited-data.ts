@@ -1,4 +1,5 @@
 import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { changeOf, fieldsOf } from "#shared/registry/level-6/instance-metadata.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -15,23 +16,24 @@ import { databaseNamed } from "./databases.ts";
 
 type State = Readonly<RegistryState>;
 
-/**
- * The metadata key that a recovery gives each instance with data, and that the leader removes once that is back. The
- * value is the instance's desired state at the recovery. Metadata exists at every rules level that a backup may have.
- */
-export const AWAITS_DATA = "awaits_data";
+/** Whether a recovery has marked an instance, and the leader has not yet seen its data back. */
+export const isMarked = (instance: Instance): boolean => fieldsOf(instance).awaitsData !== undefined;
 
-const byMark = defineIndex(({ metadata }: Instance) => [AWAITS_DATA in metadata ? AWAITS_DATA : undefined]);
+const byMark = defineIndex((one: Instance) => [isMarked(one) ? "marked" : undefined]);
 
 export const wasRecovered = ({ cluster }: State): boolean => (cluster?.incarnation ?? 1) > 1;
 
 export function markedInstances(state: State): Instance[] {
-  return wasRecovered(state) ? [...byMark(state.instances).get(AWAITS_DATA)] : [];
+  return wasRecovered(state) ? [...byMark(state.instances).get("marked")] : [];
 }
 
 /** Returns the command that ends an instance's wait for good. */
-export function endOfWait({ uuid, metadata: { [AWAITS_DATA]: _mark, ...metadata } }: Instance) {
-  return { type: "instance.change", uuid, metadata } as const;
+export function endOfWait(instance: Instance) {
+  return {
+    type: "instance.change",
+    uuid: instance.uuid,
+    ...changeOf(instance, { awaits_data: false }),
+  } as const;
 }
 
 export function usesData(state: State, instance: Instance): boolean {
@@ -43,16 +45,16 @@ const hasOwnData = (instance: Instance): boolean => instance.made && hasLocalDis
 
 /** Whether an instance waits for its own disks. A restore or a rebuild keeps it stopped until its new disks are complete. */
 export function awaitsDisks({ members }: State, instance: Instance): boolean {
-  const { metadata, deleting, wanted: desired, source, replica, awaitsBackup } = instance;
-  if (!(AWAITS_DATA in metadata) || deleting || !hasLocalDisks(instance)) return false;
-  if (awaitsBackup !== undefined || (metadata[AWAITS_DATA] === "up" && desired !== "up")) return true;
+  const { deleting, wanted: desired, source, replica, awaitsBackup } = instance;
+  if (!isMarked(instance) || deleting || !hasLocalDisks(instance)) return false;
+  if (awaitsBackup !== undefined || (fieldsOf(instance).awaitsData === "up" && desired !== "up")) return true;
   const holders = [diskOwnerOf(instance), source, replica?.host];
   return instance.made && !holders.some((peer) => members.get(peer ?? "")?.failedAt === null);
 }
 
 /** Describes the missing data that an instance reaches through its references, such as `the database shop`. */
 export function awaitedReferences(state: State, instance: Instance): readonly string[] {
-  return AWAITS_DATA in instance.metadata && !instance.deleting ? graphOf(state).missingFor(instance) : [];
+  return isMarked(instance) && !instance.deleting ? graphOf(state).missingFor(instance) : [];
 }
 
 const graphs = new WeakMap<object, { readonly key: string; readonly graph: DataGraph }>();
@@ -109,7 +111,7 @@ class DataGraph {
     if (known !== undefined) return known;
     const needs = { missing: new Set<string>(), addresses: new Set<string>() };
     for (const instance of instancesAt(state, name)) {
-      if (!(AWAITS_DATA in instance.metadata) || instance.deleting) continue;
+      if (!isMarked(instance) || instance.deleting) continue;
       if (awaitsDisks(state, instance)) needs.missing.add(`the disks of ${instance.name}`);
       const { databases, addresses } = targetsOf(state, instance);
       for (const one of databases.flatMap((database) => this.#ofDatabase(database))) needs.missing.add(one);

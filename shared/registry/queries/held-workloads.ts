@@ -1,10 +1,9 @@
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
-import { isRun, oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { addressTargetOf } from "./addresses.ts";
 import { awaitedReferences, awaitsDisks, markedInstances, wasRecovered } from "./awaited-data.ts";
+import { runOwnerOf } from "./instance-owners.ts";
 import { groupNodeOf, nodesOfCluster } from "./scaling-groups.ts";
 
 // Why a recovered cluster does not start a workload. A hold prevents starts, and stops nothing that runs.
@@ -19,15 +18,16 @@ export interface Hold {
 }
 
 /**
- * Returns what keeps an instance from starting, or null. A `before_release` is held like its workload. A run gets its
- * instance only once its data is back, and in a rehearsal only on request.
+ * Returns what keeps an instance from starting, or null. A `before_release` is held like its workload. Any other run
+ * gets its instance only once its data is back, and in a rehearsal only on request.
  */
 export function holdOf(state: State, instance: Instance): Hold | null {
-  if (!wasRecovered(state) || isRun(instance)) return null;
-  const owner = oneOffOwnerOf(instance);
-  const target = owner === undefined ? null : addressTargetOf(state, owner);
-  if (target !== null)
-    return "group" in target ? groupHoldOf(state, target.group) : holdOf(state, target.instance);
+  if (!wasRecovered(state)) return null;
+  const owner = runOwnerOf(instance);
+  if (owner !== undefined && owner.kind !== "release") return null;
+  const workload = owner && (state.scalingGroups.get(owner.id) ?? state.instances.get(owner.id));
+  if (workload !== undefined)
+    return "uuid" in workload ? holdOf(state, workload) : groupHoldOf(state, workload);
   const group = groupNodeOf(state, instance.uuid)?.cluster ?? "";
   const needsStart = !isStarted(state, instance.uuid) && !isStarted(state, group);
   return holdFrom(needsStart, missingFor(state, instance));

@@ -1,4 +1,4 @@
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
+import { fieldsOf } from "#shared/registry/level-6/instance-metadata.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
@@ -26,8 +26,7 @@ export function instanceNamed({ instances }: State, name: string): Instance | un
 }
 
 /** Whether an instance belongs to no scaling group, and is no one-off instance. */
-export const isStandalone = (instance: Instance): boolean =>
-  instance.metadata["elastic_node"] === undefined && oneOffOwnerOf(instance) === undefined;
+export const isStandalone = (instance: Instance): boolean => fieldsOf(instance).owner === undefined;
 
 /** Finds an instance by name, UUID or unambiguous short name (`web` for `web.example.com`). */
 export function resolveInstance(state: State, text: string): Instance | undefined {

@@ -1,30 +1,27 @@
 import { defineIndex } from "#shared/lib/indexed-map.ts";
-import { oneOffOwnerOf } from "#shared/model/one-off-instances.ts";
 import {
   KEPT_OUTPUT_MS,
   KEPT_OUTPUTS_MAX,
-  OUTPUT_OWNER,
-  OutputOwner,
   type KeptOutput,
+  type OutputOwner,
 } from "#shared/model/kept-output.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { nodeIdOf, runOwnerOf } from "./instance-owners.ts";
 import { deterministicId, nodesOfCluster } from "./scaling-groups.ts";
 
 // Whose the output of an instance is, and how long its host keeps it after the instance is gone.
 
 type State = Readonly<RegistryState>;
 
-/** Returns null if the owner is not known for certain. Such output is not kept. */
+/** Returns null for the instance of a user's command, whose output is not kept. */
 export function outputOwnerOf(state: State, instance: Instance): OutputOwner | null {
-  const { uuid, name, metadata } = instance;
-  const oneOffOwner = oneOffOwnerOf(instance);
-  if (oneOffOwner !== undefined) {
-    const [text, id] = metadata[OUTPUT_OWNER]?.split(":") ?? [];
-    const kind = OutputOwner.properties.kind.enum.find((one) => one === text);
-    return kind === undefined || id === undefined ? null : { kind, id, name: oneOffOwner };
-  }
+  const { uuid, name } = instance;
+  const owner = runOwnerOf(instance);
+  if (owner?.kind === "group") return null;
+  if (owner !== undefined)
+    return { kind: owner.kind === "release" ? owner.workload : owner.kind, id: owner.id, name: owner.name };
   const group = groupOf(state, instance);
   return group === undefined
     ? { kind: "instance", id: uuid, name }
@@ -32,11 +29,8 @@ export function outputOwnerOf(state: State, instance: Instance): OutputOwner | n
 }
 
 /** A group forgets a node at once if its host is down. The node's ID then still proves which group has made it. */
-function groupOf(
-  { groupNodes, scalingGroups }: State,
-  { name, metadata }: Instance,
-): ScalingGroup | undefined {
-  const id = metadata["elastic_node"];
+function groupOf({ groupNodes, scalingGroups }: State, instance: Instance): ScalingGroup | undefined {
+  const id = nodeIdOf(instance);
   if (id === undefined) return undefined;
   const node = groupNodes.get(id);
   if (node !== undefined) return scalingGroups.get(node.cluster ?? "");
@@ -44,17 +38,17 @@ function groupOf(
     Array.from({ length: group.nextIndex }).some(
       (_, index) => deterministicId("node", group.id, index) === id,
     );
-  return scalingGroups.values().find((group) => name.startsWith(`${group.name}-`) && hasMade(group));
+  return scalingGroups.values().find((group) => instance.name.startsWith(`${group.name}-`) && hasMade(group));
 }
 
-const instancesByHolder = defineIndex(({ metadata }: Instance) => [
-  metadata["elastic_node"],
-  metadata[OUTPUT_OWNER],
-]);
+const instancesByHolder = defineIndex((one: Instance) => {
+  const owner = runOwnerOf(one);
+  return [owner?.kind === "release" ? owner.id : nodeIdOf(one)];
+});
 
-/** Returns a group's instances, including those that it is replacing, and its one-off instances. */
+/** Returns a group's instances, including those that it is replacing, and those of its `before_release`. */
 export function instancesWithOutputOf(state: State, { id }: Pick<ScalingGroup, "id">): Instance[] {
-  const holders = [`group:${id}`, ...nodesOfCluster(state, id).map((node) => node.id)];
+  const holders = [id, ...nodesOfCluster(state, id).map((node) => node.id)];
   return holders.flatMap((holder) => [...instancesByHolder(state.instances).get(holder)]);
 }
 

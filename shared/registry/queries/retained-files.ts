@@ -1,6 +1,7 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isReplaced } from "./scaling-groups.ts";
+import { nodeIdOf } from "./instance-owners.ts";
 
 /**
  * Whether the host retains the files of an instance that it deletes. It erases them only if a user has asked to delete
@@ -8,7 +9,7 @@ import { isReplaced } from "./scaling-groups.ts";
  */
 export function retainsFiles(state: Readonly<RegistryState>, instance: Instance): boolean {
   if (instance.retainsFiles === true || isReplaced(state, instance)) return true;
-  const id = instance.metadata["elastic_node"];
+  const id = nodeIdOf(instance);
   if (id === undefined) return false;
   const node = state.groupNodes.get(id);
   // A group forgets a node at once if its host is down.

@@ -8,6 +8,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { assignedHostOf } from "./instances.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
+import { nodeIdOf } from "./instance-owners.ts";
 
 type NodeState = Pick<RegistryState, "groupNodes">;
 
@@ -128,10 +129,10 @@ export function nodeName(
 /** Whether the group node of this instance has been given another instance or a successor, by an update or a recovery. */
 export function isReplaced(
   { groupNodes }: Pick<RegistryState, "groupNodes">,
-  { uuid, metadata }: Pick<Instance, "uuid" | "metadata">,
+  instance: Pick<Instance, "uuid" | "owner">,
 ): boolean {
-  const node = groupNodes.get(metadata["elastic_node"] ?? "");
-  return node !== undefined && (node.instance !== uuid || node.due !== undefined);
+  const node = groupNodes.get(nodeIdOf(instance) ?? "");
+  return node !== undefined && (node.instance !== instance.uuid || node.due !== undefined);
 }
 
 /** Returns the node that an instance was created for, while it still backs that node. */
@@ -139,7 +140,7 @@ export function groupNodeOf(
   { groupNodes, instances }: Pick<RegistryState, "groupNodes" | "instances">,
   uuid: string,
 ): GroupNode | undefined {
-  const node = groupNodes.get(instances.get(uuid)?.metadata["elastic_node"] ?? "");
+  const node = groupNodes.get(nodeIdOf(instances.get(uuid) ?? {}) ?? "");
   return node?.instance === uuid ? node : undefined;
 }
 

@@ -8,6 +8,7 @@ type State = Pick<Readonly<RegistryState>, "tasks" | "runs">;
 
 const tasksByName = defineIndex((one: Task) => [one.name]);
 const runsByOwner = defineIndex((one: Run) => [one.owner.id]);
+const runsByInstance = defineIndex((one: Run) => [one.instance?.uuid]);
 const runsByActivity = defineIndex((one: Run) => [isActiveRun(one) ? "active" : undefined]);
 
 export function taskNamed({ tasks }: Pick<State, "tasks">, name: string): Task | undefined {
@@ -24,6 +25,12 @@ export const byNewestRun = (a: Run, b: Run): number => b.id - a.id;
 /** Returns the runs of a task or a scaling group, newest first. */
 export function runsOf({ runs }: State, ownerId: string): Run[] {
   return [...runsByOwner(runs).get(ownerId)].toSorted(byNewestRun);
+}
+
+/** Returns the run that has, or had, the instance with this UUID. */
+export function runOf({ runs }: State, uuid: string): Run | undefined {
+  const [run] = runsByInstance(runs).get(uuid);
+  return run;
 }
 
 /** Returns the runs that have not ended, oldest first. */

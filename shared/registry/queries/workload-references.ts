@@ -6,6 +6,7 @@ import { withSecretFiles, type ContainerFiles } from "#shared/model/container-mo
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { sitesOf } from "./sites.ts";
 import { isDatabaseName } from "./databases.ts";
+import { nodeIdOf } from "./instance-owners.ts";
 
 // Which instances, scaling groups and tasks need an image, a secret, a database or an address. Reducers use these functions: they are
 // rules of level 4.
@@ -59,9 +60,9 @@ export function usersOfSecrets(state: State): ReadonlyMap<string, readonly strin
 function usersBy(state: State, referencesOf: ReferencesOf): ReadonlyMap<string, readonly string[]> {
   const instances = [...state.instances.values()]
     .filter(({ deleting }) => deleting === undefined)
-    .map(({ name, system: image, metadata, uses = [], ...own }) => {
+    .map(({ name, system: image, uses = [], ...own }) => {
       const env = withSecretFiles(own);
-      const node = state.groupNodes.get(metadata["elastic_node"] ?? "");
+      const node = state.groupNodes.get(nodeIdOf(own) ?? "");
       return { name: state.scalingGroups.get(node?.cluster ?? "")?.name ?? name, image, env, uses };
     });
   const groups = [...state.scalingGroups.values()].map(({ name, profile }) => {

@@ -28,6 +28,7 @@ import { Vcpus } from "#shared/model/vcpus.ts";
 import { ContainerPort, Uses } from "#shared/model/container-network.ts";
 import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
+import { RunOwner } from "#shared/model/one-off-instances.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -78,8 +79,6 @@ export const INSTANCE_FIELDS = {
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
   /** Parameters passed to the instance's image at creation and at start. */
   params: stringMapOf(LongText),
-  /** Annotations on the instance, set by its owner or by other cluster components. */
-  metadata: InstanceTexts,
 };
 
 export const COMMAND_WORDS_MAX = 64;
@@ -152,6 +151,12 @@ const Replica = Type.Object({
 });
 export type Replica = Readonly<Static<typeof Replica>>;
 
+/** A run's instance may outlast the run's record, so it repeats that record's owner. */
+const InstanceOwner = Type.Union([
+  Type.Object({ kind: Type.Literal("node"), id: Id }),
+  Type.Object({ kind: Type.Literal("run"), of: RunOwner }),
+]);
+
 /**
  * A workload that the cluster keeps running on one host. The host reports its actual state (`HostInstances`).
  *
@@ -163,6 +168,12 @@ export const Instance = Type.Object({
   /** The instance's name, unique among instances, ignoring case. */
   name: Id,
   kind: InstanceKind,
+  /** The scaling group's node or the run whose reducer has created the instance; immutable. Absent if it is standalone. */
+  owner: Type.Optional(InstanceOwner),
+  /** Recorded by the host of a run's instance before it starts the command. No host starts it after that. */
+  oneOffStarted: Type.Optional(Type.Literal(true)),
+  /** Set from a recovery until the instance's data is back: its desired state at that recovery. */
+  awaitsData: Type.Optional(Type.Enum(["up", "down", "offline"])),
   ...INSTANCE_FIELDS,
   diskTemplate: DiskTemplate,
   /** Format of all the instance's disks; immutable. Absent means raw. */

@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { Nullable } from "#shared/model/nullable.ts";
+import { RunOwner } from "#shared/model/one-off-instances.ts";
 import { RunStatus, TASK_TIMEOUT_S_MAX, TaskName } from "#shared/model/tasks.ts";
 import { INSTANCE_NICS_MAX } from "#shared/registry/limits.ts";
 import { INSTANCE_FIELDS, INSTANCE_OPTIONS } from "./instance.ts";
@@ -49,11 +50,10 @@ export const Task = Type.Object({
 });
 export type Task = Readonly<Static<typeof Task>>;
 
-/** One run of a task, or of a user's command in a scaling group's release. */
+/** One run of a task, of a user's command in a scaling group, or of a workload's `before_release`. */
 export const Run = Type.Object({
   id: Count,
-  /** `id` is the task's or the group's. */
-  owner: Type.Object({ kind: Type.Enum(["task", "group"]), id: Id, name: Id }),
+  owner: RunOwner,
   /** Counts the runs of its owner that the registry has known. */
   number: Count,
   status: RunStatus,
@@ -61,6 +61,8 @@ export const Run = Type.Object({
   by: Nullable(Id),
   /** When the run was due, or requested. */
   dueAt: Timestamp,
+  /** The time limit of a `before_release`. */
+  timeoutS: Type.Optional(Count),
   /** How many occurrences in a row a `missed` record stands for. */
   missedCount: Type.Optional(Count),
   /** The run's instance. This stays when the instance is gone, since its host keeps the output. */

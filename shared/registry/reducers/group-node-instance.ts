@@ -2,7 +2,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
 import { assignedHostOf, instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
-import { instanceRules, putInstance } from "./instance.ts";
+import { addInstance, putInstance } from "./instance.ts";
 import { type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -29,10 +29,11 @@ export function createNodeInstance(
   if (place.host === null) return putFailed(state, node, place.failure);
   const fields = instanceFieldsOf(state, node, template);
   if (typeof fields === "string") return putFailed(state, node, fields);
-  const outcome = instanceRules["instance.create"].reduce(
+  const outcome = addInstance(
     state,
     { uuid: node.instance, name: instanceName(state, node), ...fields, wanted: "up", ...place },
     entry,
+    { kind: "node", id: node.id },
   );
   return outcome.ok
     ? [...outcome.touched, putNode(state, node)]
@@ -122,7 +123,7 @@ function instanceFieldsOf(
       ...volumeDisks(volumes, (mount) => deterministicId(mount, seed, 0), renewal?.old.disks),
     ],
     nics,
-    metadata: { elastic_node: node.id },
+    metadata: {},
     disk_template,
     auto_balance: true,
     tags: [],

@@ -1,9 +1,10 @@
-import { Type } from "typebox";
+import { Type, type Static, type TObject } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { DISK_TEMPLATES, DiskFormat, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { INSTANCE_GRACE_S_MAX, INSTANCE_NAME_CHARS_MAX, INSTANCES_MAX } from "#shared/registry/limits.ts";
+import { METADATA_FIELD } from "#shared/registry/level-6/instance-metadata.ts";
 import {
   diskOwnerOf,
   instanceNamed,
@@ -49,7 +50,7 @@ import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
-const { system: image, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
+const { system: image, memory, vcpus, spindles, disks, nics, params } = INSTANCE_FIELDS;
 /** 0 turns scheduled backups off. Null returns to the default. */
 const IntervalOrDefault = Nullable(BackupInterval);
 /** Null removes either. */
@@ -69,85 +70,94 @@ export const DELETION_OPTIONS = {
 };
 const InstanceTerm = { uuid: Uuid, term: Count };
 
-/** Creates an instance. If `host` is null, the leader chooses one later. */
-const create = rule(
-  {
-    uuid: Uuid,
-    name: Name,
-    kind: InstanceKind,
-    cpu_model: Type.Optional(CpuModel),
-    backup_interval_h: Type.Optional(BackupInterval),
-    ...INSTANCE_OPTIONS,
-    ...SERVING_FIELDS,
-    ...INSTANCE_FIELDS,
-    disk_template: DiskTemplate,
-    disk_format: Type.Optional(Type.Literal(DiskFormat.const)),
-    auto_balance: Type.Boolean(),
-    tags: Tags,
-    wanted: Type.Enum(["up", "down", "offline"]),
-    host: Type.Union([Peer, Type.Null()]),
-    /** The host's total memory for instances, in MiB. Guards against concurrent placements on it. */
-    memory_room: Type.Optional(Count),
-    /** Host for the replica of mirrored disks. */
-    secondary: Type.Optional(Peer),
-  },
-  (state, command, entry) => {
-    const { uuid, name, kind, host, wanted: desired, auto_balance, memory_room } = command;
-    const format = command.disk_format && { diskFormat: command.disk_format };
-    const spec = withRoundedDiskSizes({
-      ...pickFields(command, COPIED_FIELDS),
-      diskTemplate: command.disk_template,
-      ...format,
-    });
-    const rule = validateDiskOptions({ kind, ...spec });
-    if (rule !== null) return refuse("bad_request", { field: "disk_template", rule });
-    const duplicate = state.instances.get(uuid) ?? instanceNamed(state, name);
-    if (duplicate !== undefined) return refuse("instance_exists", { instance: duplicate.name });
-    if (state.instances.size >= INSTANCES_MAX)
-      return refuse("limit_reached", { what: "instances", limit: INSTANCES_MAX });
-    const error =
-      validateInstance({ uuid, kind, ...spec }) ??
-      checkAddresses(state, { uuid, name, nics: command.nics }) ??
-      validateSite(state, uuid, command.https ?? undefined) ??
-      validateMirroring(state, command);
-    if (error !== null) return error;
-    const hostError = host === null ? null : checkHostInService(state, name, host);
-    if (hostError !== null) return hostError;
-    if (host !== null && spec.memory.max + memoryOn(state, host) > (memory_room ?? Infinity)) {
-      const reason = `${nameOf(state, host)} has been given other instances meanwhile`;
-      return refuse("no_host_fits", { instance: name, reasons: [reason] });
-    }
-    const { index, at } = entry;
-    const backupIntervalH = storedBackupInterval(command.backup_interval_h, spec.disks.length > 0);
-    return storeInstance(state, {
-      uuid,
-      name,
-      kind,
-      ...spec,
-      ...(command.health && { health: command.health }),
-      ...(command.https && { https: command.https }),
-      ...(command.cpu_model !== undefined && { cpuModel: command.cpu_model }),
-      ...(backupIntervalH !== undefined && { backupIntervalH }),
-      autoBalance: auto_balance,
-      tags: sortedTags(command.tags),
-      wanted: desired,
-      started: index,
-      restarted: 0,
-      graceS: STOP_S_DEFAULT.request,
-      installed: index,
-      made: false,
-      host,
-      former: null,
-      next: null,
-      released: host === null,
-      term: index,
-      source: null,
-      ...(command.secondary !== undefined && { replica: newReplica(command.secondary, entry) }),
-      createdAt: at,
-      changedAt: at,
-    });
-  },
-);
+const NEW_INSTANCE = {
+  uuid: Uuid,
+  name: Name,
+  kind: InstanceKind,
+  cpu_model: Type.Optional(CpuModel),
+  backup_interval_h: Type.Optional(BackupInterval),
+  ...INSTANCE_OPTIONS,
+  ...SERVING_FIELDS,
+  ...INSTANCE_FIELDS,
+  ...METADATA_FIELD,
+  disk_template: DiskTemplate,
+  disk_format: Type.Optional(Type.Literal(DiskFormat.const)),
+  auto_balance: Type.Boolean(),
+  tags: Tags,
+  wanted: Type.Enum(["up", "down", "offline"]),
+  host: Type.Union([Peer, Type.Null()]),
+  /** The host's total memory for instances, in MiB. Guards against concurrent placements on it. */
+  memory_room: Type.Optional(Count),
+  /** Host for the replica of mirrored disks. */
+  secondary: Type.Optional(Peer),
+};
+
+/** Creates a standalone instance. If `host` is null, the leader chooses one later. */
+const create = rule(NEW_INSTANCE, (state, command, entry) => addInstance(state, command, entry));
+
+/** No command of an instance names an `owner`, so only the owner's reducer can give one. */
+export function addInstance(
+  state: RegistryState,
+  command: Static<TObject<typeof NEW_INSTANCE>>,
+  entry: EntryContext,
+  owner?: Instance["owner"],
+): Done | Refused {
+  const { uuid, name, kind, host, wanted: desired, auto_balance, memory_room } = command;
+  const format = command.disk_format && { diskFormat: command.disk_format };
+  const spec = withRoundedDiskSizes({
+    ...pickFields(command, COPIED_FIELDS),
+    diskTemplate: command.disk_template,
+    ...format,
+  });
+  const rule = validateDiskOptions({ kind, ...spec });
+  if (rule !== null) return refuse("bad_request", { field: "disk_template", rule });
+  const duplicate = state.instances.get(uuid) ?? instanceNamed(state, name);
+  if (duplicate !== undefined) return refuse("instance_exists", { instance: duplicate.name });
+  if (state.instances.size >= INSTANCES_MAX)
+    return refuse("limit_reached", { what: "instances", limit: INSTANCES_MAX });
+  const error =
+    validateInstance({ uuid, kind, ...spec }) ??
+    checkAddresses(state, { uuid, name, nics: command.nics }) ??
+    validateSite(state, uuid, command.https ?? undefined) ??
+    validateMirroring(state, command);
+  if (error !== null) return error;
+  const hostError = host === null ? null : checkHostInService(state, name, host);
+  if (hostError !== null) return hostError;
+  if (host !== null && spec.memory.max + memoryOn(state, host) > (memory_room ?? Infinity)) {
+    const reason = `${nameOf(state, host)} has been given other instances meanwhile`;
+    return refuse("no_host_fits", { instance: name, reasons: [reason] });
+  }
+  const { index, at } = entry;
+  const backupIntervalH = storedBackupInterval(command.backup_interval_h, spec.disks.length > 0);
+  return storeInstance(state, {
+    uuid,
+    name,
+    kind,
+    ...(owner && { owner }),
+    ...spec,
+    ...(command.health && { health: command.health }),
+    ...(command.https && { https: command.https }),
+    ...(command.cpu_model !== undefined && { cpuModel: command.cpu_model }),
+    ...(backupIntervalH !== undefined && { backupIntervalH }),
+    autoBalance: auto_balance,
+    tags: sortedTags(command.tags),
+    wanted: desired,
+    started: index,
+    restarted: 0,
+    graceS: STOP_S_DEFAULT.request,
+    installed: index,
+    made: false,
+    host,
+    former: null,
+    next: null,
+    released: host === null,
+    term: index,
+    source: null,
+    ...(command.secondary !== undefined && { replica: newReplica(command.secondary, entry) }),
+    createdAt: at,
+    changedAt: at,
+  });
+}
 
 /** Updates the given fields of an instance. Some changes reach a running one only at its next start. */
 const change = rule(
@@ -160,20 +170,21 @@ const change = rule(
     disks: Type.Optional(disks),
     nics: Type.Optional(nics),
     params: Type.Optional(params),
-    metadata: Type.Optional(metadata),
     ...INSTANCE_OPTIONS,
     ...SERVING_FIELDS,
     backup_interval_h: Type.Optional(IntervalOrDefault),
     auto_balance: Type.Optional(Type.Boolean()),
     /** For a stopped container that gets its first volume, or loses its last. */
     disk_template: Type.Optional(Type.Enum(["diskless", "file"])),
+    one_off_started: Type.Optional(Type.Literal(true)),
+    awaits_data: Type.Optional(Type.Literal(false)),
   },
   (state, command, entry) => {
     const { uuid, auto_balance } = command;
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     const autoBalance = auto_balance ?? existing.autoBalance;
-    const { backupIntervalH: before, health: _health, https: _https, ...others } = existing;
+    const { backupIntervalH: before, health: _health, https: _https, awaitsData, ...others } = existing;
     const { health = existing.health, https = existing.https } = command;
     const { backup_interval_h: hours = before, disks: newDisks = existing.disks } = command;
     const backupIntervalH = storedBackupInterval(hours, newDisks.length > 0);
@@ -187,6 +198,8 @@ const change = rule(
       ...(isConverted && { diskTemplate, made: false, source: null }),
       autoBalance,
       ...(backupIntervalH !== undefined && { backupIntervalH }),
+      ...(command.one_off_started && { oneOffStarted: command.one_off_started }),
+      ...(awaitsData && command.awaits_data !== false && { awaitsData }),
       ...(health && { health }),
       ...(https && { https }),
     };

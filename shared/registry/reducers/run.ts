@@ -1,16 +1,16 @@
 import { Type } from "typebox";
 
-import { awaitsCommand, ONE_OFF_STARTED } from "#shared/model/one-off-instances.ts";
+import { ReleaseOwner } from "#shared/model/one-off-instances.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { COMMAND_RUNS_MAX, RUNS_KEPT } from "#shared/model/tasks.ts";
 import { byNewestRun, runsOf } from "#shared/registry/queries/tasks.ts";
 import { stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
-import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { Run } from "#shared/registry/records/task.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { rule, type EntryContext } from "./define-command.ts";
-import { instanceRules } from "./instance.ts";
+import { addInstance, instanceRules } from "./instance.ts";
 import { done, recordDeleted, recordSet, refuse, type Refused, type Touched } from "./result-types.ts";
 
 export const RUN_REASON_CHARS_MAX = 512;
@@ -29,10 +29,10 @@ export function addRun(state: RegistryState, run: NewRun): Touched[] {
   const isOfTask = run.owner.kind === "task";
   const others = isOfTask
     ? runsOf(state, run.owner.id)
-    : [...state.runs.values()].filter(({ owner }) => owner.kind === "group").toSorted(byNewestRun);
+    : [...state.runs.values()].filter(({ owner }) => owner.kind !== "task").toSorted(byNewestRun);
   const evicted = others
     .slice((isOfTask ? RUNS_KEPT : COMMAND_RUNS_MAX) - 1)
-    .filter((one) => !isActiveRun(one));
+    .filter((one) => !isActiveRun(one) && !awaitsItsJob(state, one));
   for (const one of evicted) state.runs.delete(one.id);
   const [id, number] = [
     state.nextRunId,
@@ -46,6 +46,10 @@ export function addRun(state: RegistryState, run: NewRun): Touched[] {
   ];
 }
 
+/** The job of a `before_release` reads the run's end and the instance's output, and then removes the instance. */
+const awaitsItsJob = ({ instances }: RegistryState, { owner, instance }: Run): boolean =>
+  owner.kind === "release" && instances.has(instance?.uuid ?? "");
+
 export function putRun({ runs }: RegistryState, run: Run): Touched {
   runs.set(run.id, run);
   return recordSet("runs", String(run.id));
@@ -56,11 +60,11 @@ export function endRun(state: RegistryState, run: Run, ending: Ending, entry: En
   return [...removeInstance(state, run, entry), putRun(state, { ...run, ...ending, endedAt: entry.at })];
 }
 
-function removeInstance(state: RegistryState, { instance }: Run, entry: EntryContext): Touched[] {
+function removeInstance(state: RegistryState, { owner, instance }: Run, entry: EntryContext): Touched[] {
   const existing = state.instances.get(instance?.uuid ?? "");
   if (existing === undefined || existing.deleting) return [];
   const { uuid } = existing;
-  const graceS = awaitsCommand(existing) ? 1 : (stopTimeoutOf(state, existing) ?? STOP_GRACE_S);
+  const graceS = owner.kind === "group" ? 1 : (stopTimeoutOf(state, existing) ?? STOP_GRACE_S);
   instanceRules["instance.stop"].reduce(state, { uuid, grace_s: graceS }, entry);
   const deleted = instanceRules["instance.delete"].reduce(state, { uuid }, entry);
   return deleted.ok ? [...deleted.touched] : [];
@@ -69,7 +73,7 @@ function removeInstance(state: RegistryState, { instance }: Run, entry: EntryCon
 /** Returns why a task cannot start a run now, or null if it can. */
 export function refuseOverlap(
   state: RegistryState,
-  { id, name }: Omit<Run["owner"], "kind">,
+  { id, name }: Pick<Run["owner"], "id" | "name">,
 ): Refused | null {
   const active = runsOf(state, id).find(isActiveRun);
   if (active === undefined) return null;
@@ -77,8 +81,12 @@ export function refuseOverlap(
   return refuse("change_refused", { what: `run ${name}`, reason });
 }
 
-function refuseMoreCommands(state: RegistryState, { id, name }: Omit<Run["owner"], "kind">): Refused | null {
-  return runsOf(state, id).filter(isActiveRun).length < COMMAND_RUNS_MAX
+function refuseMoreCommands(
+  state: RegistryState,
+  { id, name }: Pick<Run["owner"], "id" | "name">,
+): Refused | null {
+  return runsOf(state, id).filter((one) => one.owner.kind === "group" && isActiveRun(one)).length <
+    COMMAND_RUNS_MAX
     ? null
     : refuse("limit_reached", { what: `commands that run in ${name}`, limit: COMMAND_RUNS_MAX });
 }
@@ -117,19 +125,29 @@ const place = rule(
   (state, { id, create }, entry) => {
     const run = seenRun(state, { id, instance: null });
     if (run === undefined || create.host === null) return stale(id);
-    const created = instanceRules["instance.create"].reduce(state, create, entry);
+    const created = addInstance(state, create, entry, { kind: "run", of: run.owner });
     if (!created.ok) return created;
     const instance = { uuid: create.uuid, host: create.host, image: create.system };
     return done([...created.touched, putRun(state, { ...run, status: "starting", instance, reason: "" })]);
   },
 );
 
+/** A job adds the run of a `before_release`, with the instance that its plan has placed. */
+const release = rule(
+  { ...instanceRules["instance.create"].body.properties, host: Peer, owner: ReleaseOwner, timeout_s: Count },
+  (state, { owner, timeout_s: timeoutS, ...create }, entry) => {
+    const created = addInstance(state, create, entry, { kind: "run", of: owner });
+    if (!created.ok) return created;
+    const instance = { uuid: create.uuid, host: create.host, image: create.system };
+    const run = { owner, by: entry.by, dueAt: entry.at, status: "starting", instance, timeoutS } as const;
+    return done([...created.touched, ...addRun(state, run)]);
+  },
+);
+
 /** The leader says why a run waits. It gives up the run's instance, provided that its host has not begun to start it. */
 const wait = rule({ ...Seen, reason: RunReason }, (state, command, entry) => {
   const run = seenRun(state, command);
-  const isUnstarted =
-    command.instance === null ||
-    state.instances.get(command.instance)?.metadata[ONE_OFF_STARTED] === undefined;
+  const isUnstarted = state.instances.get(command.instance ?? "")?.oneOffStarted === undefined;
   if (run === undefined || run.status === "running" || !isUnstarted) return stale(command.id);
   const pending = { status: "pending", instance: null, reason: command.reason } as const;
   return done([...removeInstance(state, run, entry), putRun(state, { ...run, ...pending })]);
@@ -154,6 +172,8 @@ const end = rule(
     // A command's exit code goes to its user, and the end of its session ends the instance.
     const isSessionOver = run.owner.kind === "group" && run.status === "running";
     const status = isSessionOver ? "stopped" : exitCode === 0 ? "succeeded" : "failed";
+    if (awaitsItsJob(state, run))
+      return done([putRun(state, { ...run, startedAt, status, exitCode, reason, endedAt: entry.at })]);
     return done(endRun(state, { ...run, startedAt }, { status, exitCode, reason }, entry));
   },
 );
@@ -162,6 +182,7 @@ export const runRules = {
   "run.request": request,
   "run.stop": stop,
   "run.place": place,
+  "run.release": release,
   "run.wait": wait,
   "run.start": start,
   "run.end": end,

@@ -12,6 +12,7 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { failureSteps } from "#shared/scaling-groups/plans/action-steps.ts";
 import { deletingInstances } from "#shared/registry/queries/instances.ts";
 import { STEP_SIZE } from "./reconcile-group.ts";
+import { nodeIdOf } from "#shared/registry/queries/instance-owners.ts";
 
 /** Enough for the largest group, even if few of its instances find another host in each round. */
 const ROUNDS_MAX = 200;
@@ -66,7 +67,7 @@ function completionsOf(state: RegistryState, group: string): readonly Command[] 
   const nodes = nodesOfCluster(state, group);
   const removed = nodes.flatMap(({ id, work }) => (work === "delete" ? id : []));
   const ids = new Set(nodes.map(({ id }) => id));
-  const deleted = deletingInstances(state).filter(({ metadata }) => ids.has(metadata["elastic_node"] ?? ""));
+  const deleted = deletingInstances(state).filter((one) => ids.has(nodeIdOf(one) ?? ""));
   const started = nodes.filter(({ work }) => work !== null && work !== "delete");
   const drained = nodes.flatMap(({ id, leaving, leavingAt: since = 0, isDrained }) =>
     leaving === null || isDrained ? [] : { id, since },

@@ -18,8 +18,7 @@ import {
 import type { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
 import { taskNamed } from "#shared/registry/queries/tasks.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
-import { ownerMetadata } from "#shared/model/kept-output.ts";
-import { BEFORE_RELEASE_OF, TASK_OF } from "#shared/model/one-off-instances.ts";
+import type { RunOwner } from "#shared/model/one-off-instances.ts";
 import { clustersNamed } from "#shared/registry/queries/scaling-groups.ts";
 
 let cluster: ManifestCluster;
@@ -260,22 +259,20 @@ test("a deployer sees a one-off instance only if its owner is the deployer's, wh
   cluster = await startTeam();
   const template = instanceNamed(cluster.state, "ledger") ?? expect.unreachable();
   const group = clustersNamed(cluster.state, "web")[0]?.id ?? "";
-  const isShown = async (metadata: Record<string, string>) => {
-    cluster.state.instances.set(template.uuid, { ...template, metadata });
+  const isShown = async (of: RunOwner) => {
+    cluster.state.instances.set(template.uuid, { ...template, owner: { kind: "run", of } });
     return (await cluster.send("GET", "logs/ledger", undefined, CI)).statusCode === 200;
   };
-  const releasing = (kind: "group" | "instance", id: string) => ({
-    [BEFORE_RELEASE_OF]: "web",
-    ...ownerMetadata({ kind, id }),
-  });
-  expect([await isShown(releasing("group", group)), await isShown({ [TASK_OF]: "mail" })]).toEqual([
-    true,
-    true,
-  ]);
-  expect([await isShown(releasing("instance", "new")), await isShown({ [TASK_OF]: "web" })]).toEqual([
-    false,
-    false,
-  ]);
+  const releasing = (workload: "group" | "instance", id: string) =>
+    ({ kind: "release", workload, id, name: "web" }) as const;
+  expect([
+    await isShown(releasing("group", group)),
+    await isShown({ kind: "task", id: "t", name: "mail" }),
+  ]).toEqual([true, true]);
+  expect([
+    await isShown(releasing("instance", "new")),
+    await isShown({ kind: "task", id: "t", name: "web" }),
+  ]).toEqual([false, false]);
 });
 
 test("a database's address grants no password, and a password grants the address", async () => {

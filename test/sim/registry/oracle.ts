@@ -1073,6 +1073,7 @@ export class RegistryOracle {
       case "run.request":
       case "run.stop":
       case "run.place":
+      case "run.release":
       case "run.wait":
       case "run.start":
       case "run.end":

@@ -5,7 +5,6 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
-import { ONE_OFF_STARTED } from "#shared/model/one-off-instances.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Run, Task } from "#shared/registry/records/task.ts";
@@ -160,7 +159,7 @@ export class TaskWorld {
   }
 
   #reconcile(instance: Instance, host: string): InstanceReport | null {
-    const { uuid, term, deleting, metadata } = instance;
+    const { uuid, term, deleting, oneOffStarted } = instance;
     const process = this.#processes.get(uuid);
     const common = { uuid, memory: 64, vcpus: 0, why: "" };
     if (deleting) {
@@ -171,7 +170,7 @@ export class TaskWorld {
       this.commit({ type: "instance.deleted", uuid, term });
       return null;
     }
-    if (!(ONE_OFF_STARTED in metadata)) {
+    if (!oneOffStarted) {
       if (this.prng.chance(0.5)) this.#start(instance, host);
       return { ...common, state: "starting" };
     }
@@ -182,7 +181,7 @@ export class TaskWorld {
     return { ...common, state: "ended", end: { ...exit, at: this.nowMs, said: "a secret" } };
   }
 
-  #start({ uuid, metadata }: Instance, host: string): void {
+  #start({ uuid }: Instance, host: string): void {
     const run = this.state.runs.values().find(({ instance }) => instance?.uuid === uuid);
     if (run === undefined) throw new Error(`the instance ${uuid} starts without a run`);
     const task = run.owner.name;
@@ -190,7 +189,7 @@ export class TaskWorld {
       throw new Error(
         `run ${run.number} of ${task} overlaps another at ${new Date(this.nowMs).toISOString()}`,
       );
-    this.commit({ type: "instance.change", uuid, metadata: { ...metadata, [ONE_OFF_STARTED]: "true" } });
+    this.commit({ type: "instance.change", uuid, one_off_started: true });
     const { ms, code } = this.nextProcess();
     this.#processes.set(uuid, { task, host, endsMs: this.nowMs + ms, code });
     this.starts.push({ task, run: run.id, dueAt: run.by === null ? run.dueAt : null, atMs: this.nowMs });

@@ -10,6 +10,7 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { forAllKinds, makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { DISKLESS_STUBS } from "#test/support/fakes/diskless-stubs.ts";
 import { GRANTED_LEASES } from "#test/support/fakes/granted-leases.ts";
@@ -37,6 +38,7 @@ interface Setup {
   readonly leases?: Partial<StepDeps["leases"]>;
   readonly storage?: Partial<StepDeps["storage"]>;
   readonly fields?: Parameters<typeof makeInstanceSpec>[1];
+  readonly owner?: Instance["owner"];
   readonly runs?: FakeRuns;
   readonly startSlots?: StartSlots;
 }
@@ -46,6 +48,7 @@ async function startReconciler({
   leases = {},
   storage = {},
   fields = {},
+  owner,
   runs = new Map(),
   startSlots = new StartSlots(),
 }: Setup = {}) {
@@ -56,6 +59,7 @@ async function startReconciler({
   await submit(makeCluster(makeMember(1, { peer: SELF })));
   const { uuid, ...spec } = makeInstanceSpec(1, { kind: "fake", ...fields });
   await submit({ type: "instance.create", uuid, ...spec, nics: [], host: SELF });
+  if (owner) Object.assign(registry.state.instances.get(uuid) ?? {}, { owner });
   const driver = new FakeDriver(runs);
   const log = new RecordingLog();
   const reports: InstanceReconciler["report"][] = [];
@@ -226,7 +230,7 @@ test.each([
   const runs: FakeRuns = new Map();
   const { registry, reconciler, settled, uuid } = await startReconciler({
     runs,
-    fields: { metadata: { elastic_node: "n" } },
+    owner: { kind: "node", id: "n" },
   });
   registry.state.groupNodes.set("n", { instance: uuid, cluster: "c" } as never);
   registry.state.scalingGroups.set("c", { ...cluster, desired: 1 } as never);
@@ -237,11 +241,11 @@ test.each([
 });
 
 describe("a one-off instance", () => {
-  const fields = { metadata: { before_release: "api" } };
+  const owner = { kind: "run", of: { kind: "task", id: "t", name: "mail" } } as const;
 
   test("is not restarted after a failure", async () => {
     const runs: FakeRuns = new Map();
-    const { uuid, settled, reconciler } = await startReconciler({ fields, runs });
+    const { uuid, settled, reconciler } = await startReconciler({ owner, runs });
     expect(await settled()).toBe("up");
     runs.set(uuid, { state: "ended", run: 0, well: false, why: "exited with code 3", code: 3 });
     expect([await settled(), await settled(), reconciler.report?.end?.code]).toEqual(["ended", "ended", 3]);
@@ -249,7 +253,7 @@ describe("a one-off instance", () => {
 
   test("is not started again if its host has lost the record of its run", async () => {
     const runs: FakeRuns = new Map();
-    const { settled, reconciler } = await startReconciler({ fields, runs });
+    const { settled, reconciler } = await startReconciler({ owner, runs });
     expect(await settled()).toBe("up");
     runs.clear();
     expect([await settled(), runs.size]).toEqual(["ended", 0]);

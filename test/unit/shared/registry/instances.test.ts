@@ -127,8 +127,8 @@ test("a started instance cannot be renamed, reinstalled or have disks removed", 
   expect(kindOf(log.apply({ type: "instance.start", uuid: UUID }))).toBe("instance_marked");
 });
 
-test("tags and metadata survive a snapshot round trip", () => {
-  const log = running({ metadata: { cluster: "c1" } });
+test("tags survive a snapshot round trip", () => {
+  const log = running();
   log.must({ type: "tags.add", of: "instance", id: UUID, tags: ["b", "a"] });
   expect(web(log).tags).toEqual(["a", "b"]);
   expect(decodeState(encodeState(log.state)).instances.get(UUID)).toEqual(web(log));

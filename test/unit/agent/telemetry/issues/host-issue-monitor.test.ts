@@ -100,7 +100,7 @@ test.each([0, 1, 2, 3, 4])(
   "ignores one failed health check, and reports continued ones within 6 s (offset %i s)",
   async (offset) => {
     const { instances, groupNodes } = api.registry.state;
-    Object.assign(instances.get("web") ?? {}, { host: SELF_PEER, metadata: { elastic_node: "node" } });
+    Object.assign(instances.get("web") ?? {}, { host: SELF_PEER, owner: { kind: "node", id: "node" } });
     groupNodes.set("node", { instance: "web", work: null } as GroupNode);
     const report = (why: string, seconds: number) => {
       health = { state: "passing", check: 1, why };

@@ -7,21 +7,18 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { instanceOutputIn, KeptOutputs } from "#agent/telemetry/issues/kept-outputs.ts";
 import { readOutput } from "#agent/telemetry/issues/workload-output.ts";
-import {
-  KEPT_OUTPUT_BYTES_MAX,
-  KEPT_OUTPUT_MS,
-  ownerMetadata,
-  type KeptOutput,
-} from "#shared/model/kept-output.ts";
-import { TASK_OF } from "#shared/model/one-off-instances.ts";
+import { KEPT_OUTPUT_BYTES_MAX, KEPT_OUTPUT_MS, type KeptOutput } from "#shared/model/kept-output.ts";
 import { excessOutputs, outputOwnerOf } from "#shared/registry/queries/kept-outputs.ts";
 import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
-const instanceWith = (metadata: object, name = "web-release-1") =>
-  ({ uuid: "u", name, installed: 1, createdAt: 1, deleting: true, metadata }) as unknown as Instance;
-const MIGRATION = instanceWith({ before_release: "web", ...ownerMetadata({ kind: "group", id: "g" }) });
+const instanceWith = (owner: Instance["owner"], name = "web-release-1") =>
+  ({ uuid: "u", name, installed: 1, createdAt: 1, deleting: true, owner }) as unknown as Instance;
+const MIGRATION = instanceWith({
+  kind: "run",
+  of: { kind: "release", workload: "group", id: "g", name: "web" },
+});
 
 let api: FakeApi;
 let dataDir: string;
@@ -110,7 +107,7 @@ test("a task's listed runs outlast the time limit", async () => {
   tasks.set("t", { id: "t" } as never);
   runs.set(1, { owner: { kind: "task" }, instance: { uuid: "u" } } as never);
   const store = await start();
-  await store.keep(instanceWith({ [TASK_OF]: "monthly", ...ownerMetadata({ kind: "task", id: "t" }) }));
+  await store.keep(instanceWith({ kind: "run", of: { kind: "task", id: "t", name: "monthly" } }));
   api.clock.jumpWall(5 * KEPT_OUTPUT_MS);
   await store.expire();
   expect(store.list({ owner: "t" })).toHaveLength(1);
@@ -121,7 +118,7 @@ test("a task's listed runs outlast the time limit", async () => {
 
 test("a deleted standalone instance leaves nothing", async () => {
   const store = await start();
-  await store.keep(instanceWith({}));
+  await store.keep(instanceWith(undefined));
   expect(store.locationOf("u")).toBeNull();
 });
 
@@ -130,7 +127,7 @@ test("an instance whose node was forgotten belongs to the group that made the no
   const ownerOf = (group: string) =>
     outputOwnerOf(
       api.registry.state,
-      instanceWith({ elastic_node: deterministicId("node", group, 7) }, "web-7"),
+      instanceWith({ kind: "node", id: deterministicId("node", group, 7) }, "web-7"),
     );
   expect([ownerOf("g")?.kind, ownerOf("former")?.kind]).toEqual(["group", "instance"]);
 });

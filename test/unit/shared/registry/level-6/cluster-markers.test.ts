@@ -85,11 +85,13 @@ test("an instance from level 5 gets private ports and backups, and the raise onl
 
   raiseAndReload(log);
   expect(log.state.cluster).not.toHaveProperty("openPortsUntil");
-  expect([...log.state.instances.values()]).toEqual([
-    { ...instance, isIpv4Only: true },
-    { ...before.get(bare), hasNewDisks: undefined, isIpv4Only: true },
-    before.get(fresh),
-  ]);
+  expect([...log.state.instances.values()]).toEqual(
+    [
+      { ...instance, isIpv4Only: true },
+      { ...before.get(bare), hasNewDisks: undefined, isIpv4Only: true },
+      before.get(fresh),
+    ].map((one) => ({ ...one, metadata: undefined })),
+  );
 });
 
 test("the raise opens no port to IPv6, and closes none", () => {
