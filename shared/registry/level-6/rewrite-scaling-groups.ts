@@ -59,7 +59,7 @@ function withExplicitBehavior(state: RegistryState, group: ReconciledGroup): Rec
   const isBalanced =
     group.policies.some(({ address, enabled }) => address !== undefined && enabled) ||
     addressOfGroup(state, group) !== undefined;
-  const differs = stopsFirst(group.desiredState) && group.desired > 1 && !isBalanced;
+  const differs = stopsFirst(group.desiredState) && !isBalanced;
   const update = differs ? { surge: false, ...desiredState.update } : desiredState.update;
   return { ...group, desiredState: { ...desiredState, update } };
 }
