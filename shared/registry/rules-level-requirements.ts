@@ -1,6 +1,5 @@
 import { Value } from "typebox/value";
 
-import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { frozenRules } from "#shared/registry/frozen/frozen-rules.ts";
@@ -28,12 +27,6 @@ export function checkRulesLevel(
     return upgradeRequired(state, PREVIOUS_LEVEL, command.type, now);
   const unsupported = [command, ...commandsIn(command)].find((one) => !fitsFrozenRules(one));
   return unsupported === undefined ? null : upgradeRequired(state, SUPPORTED_LEVEL, unsupported.type, now);
-}
-
-/** Throws `upgrade_required` below this version's level, for a feature that no command's schema shows. */
-export function requireSupportedLevel(state: Readonly<RegistryState>, feature: string): void {
-  if (state.level < SUPPORTED_LEVEL)
-    throw AppError.of(upgradeRequired(state, SUPPORTED_LEVEL, feature, state.at));
 }
 
 /** Whether the frozen rules read all of a command that today's rules read. One that both reject is simply invalid. */
