@@ -8,12 +8,6 @@ import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 
 /** Names an offer of `ByteStreams`. */
 export const StreamTicket = Type.String({ maxLength: 64 });
-/**
- * Fields with which a request for a chunk asks for the whole rest as a byte stream, and its response grants that. Agents
- * up to 0.4.0 know neither, and so keep exchanging chunks in base64.
- */
-export const ASKS_FOR_STREAM = { stream: Type.Optional(Type.Boolean()) };
-export const GRANTS_STREAM = { ticket: Type.Optional(StreamTicket) };
 
 /** A value that is only serialized, and may therefore be read-only at any depth. */
 type Outgoing<T> = T extends object ? { readonly [K in keyof T]: Outgoing<T[K]> } : T;

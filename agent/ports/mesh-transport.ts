@@ -47,8 +47,10 @@ export type PeerEvent =
   /** A member connected from a recovery of this cluster that is independent of this host's. */
   | { readonly type: "apart"; readonly peer: MemberId; readonly incarnation: number };
 
-/** Yields a byte stream's content, and may reuse its buffer. An empty chunk resets the stall deadline. */
-export type ByteSource = (signal: AbortSignal) => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+/** The chunks of a file or an archive. Each is valid only until the next. */
+export type ByteContent = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+/** Yields a byte stream's content. An empty chunk resets the stall deadline. */
+export type ByteSource = (signal: AbortSignal) => ByteContent;
 
 /** An offer ends when it has been read or disposed, or has been unused for one to two minutes. */
 export interface StreamOffer extends Disposable {
@@ -75,9 +77,9 @@ export interface ByteStreams {
   read(from: MemberId, ticket: string, options: StreamReadOptions): AsyncIterable<Buffer>;
 }
 
-/** The part of the mesh that moves files. Without `streams`, they travel in requests, as with agents up to 0.4.0. */
+/** The part of the mesh that moves files. */
 export interface FileTransport extends Pick<Transport, "self" | "request" | "onRequest"> {
-  readonly streams?: ByteStreams;
+  readonly streams: ByteStreams;
 }
 
 /** The mesh network that carries messages and requests between cluster members. */

@@ -58,6 +58,7 @@ const disks = new DiskTransfers({
   transport,
   clock,
   pack: async (uuid) => pack(join(directory, uuid)),
+  packRetained: async (id) => pack(join(directory, id)),
   directoryOf: () => directory,
   exportOf: () => directory,
   hold: async () => new DisposableStack(),
@@ -78,8 +79,8 @@ const COPIES = {
     return copyOverTls((chunk) => hash.update(chunk));
   },
   image: async () => {
-    const file = await images.open(other.peer, checksum, 0, signal);
-    if (!(await store.writeAll(checksum, { size: bytes, offset: 0 }, file?.content ?? [])))
+    const file = await images.open(other.peer, { checksum, offset: 0 }, signal);
+    if (!(await store.writeAll(checksum, { size: bytes, offset: 0 }, file.content)))
       throw new Error("the image is incomplete");
   },
   backup: () => {

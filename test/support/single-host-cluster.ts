@@ -21,6 +21,7 @@ import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
@@ -79,6 +80,7 @@ export class SingleHostCluster implements AsyncDisposable {
     const transport = {
       self: SELF,
       request: () => Promise.reject(new Error("alone")),
+      streams: new FakeStreams(),
       onRequest: () => undefined,
     };
     const leaseManager = new LeaseManager({ registry, uptimeMs });

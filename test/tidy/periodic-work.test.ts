@@ -24,7 +24,6 @@ const PLAIN_INTERVALS: Readonly<Record<string, number>> = {
   "agent/databases/proxy/draining.ts": 3,
   "agent/databases/proxy/serving-proxy.ts": 3,
   "agent/instances/console-relay.ts": 1,
-  "agent/instances/transfer/disk-transfers.ts": 1,
   "agent/lib/clock/loop.ts": 1,
   "agent/services/service-manager.ts": 1,
   "agent/telemetry/issues/host-issue-monitor.ts": 1,

@@ -6,7 +6,7 @@ import { fetchBackup } from "#agent/lib/backup-store/download.ts";
 import { decrypt } from "#agent/lib/backup-store/encryption.ts";
 import { IS_ARCHIVED } from "#agent/lib/backup-store/file-check.ts";
 import { BucketError } from "#agent/lib/backup-store/s3-client.ts";
-import type { BackupKind, BackupSource } from "#agent/lib/backup-store/store-interface.ts";
+import type { BackupKind, BackupSource, ChunkReader } from "#agent/lib/backup-store/store-interface.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { reserveOf } from "#shared/instances/disk-space-reserve.ts";
@@ -64,7 +64,7 @@ export async function fetchFiles(
 
 /** Reads the last byte of each image file, and returns the ids of the archived ones. S3's Intelligent-Tiering does not list them as such. */
 export async function archivedImages(
-  source: BackupSource,
+  source: ChunkReader,
   images: readonly StoredBackup[],
   signal: AbortSignal,
 ): Promise<Set<string>> {

@@ -9,9 +9,10 @@ import {
   type BackupSource,
   type BackupStore,
 } from "#agent/lib/backup-store/store-interface.ts";
+import { joinChunks } from "#agent/lib/files/read-chunks.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { AppError } from "#shared/errors/app-error.ts";
+import { isKind } from "#shared/errors/app-error.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { LogBatch } from "#shared/model/log-archive.ts";
 import { DATABASE_BACKUPS, LOG_DIRECTORY } from "./peer-transfer.ts";
@@ -37,11 +38,9 @@ export function newBatchId({ end, number }: Pick<LogBatch, "end" | "number">): s
 
 /** Reads a backup's batches through the source of the backups, which may be another host. */
 export function batchSource(source: BackupSource, backup: string): BackupSource {
-  const nameOf = (id: string, file: string): string => `${backup}/${id}/${file}`;
-  const readFile = source.readFile?.bind(source);
   return {
-    readChunk: (id, file, ...rest) => source.readChunk(LOG_DIRECTORY, nameOf(id, file), ...rest),
-    ...(readFile && { readFile: (id, file, signal) => readFile(LOG_DIRECTORY, nameOf(id, file), signal) }),
+    readFile: ({ id, file, ...range }, signal) =>
+      chunksFrom(source, { ...range, id: LOG_DIRECTORY, file: `${backup}/${id}/${file}` }, signal),
   };
 }
 
@@ -52,17 +51,14 @@ export async function batchReader(
   keyFile: string | undefined,
 ) {
   const isAuthentic = backup.authenticated === true ? manifestVerifier(await readKeys(keyFile)) : () => true;
+  const batches = batchSource(source, backup.directory ?? backup.id);
   return async (id: string, signal: AbortSignal): Promise<LogBatch | null> => {
-    const range = { id, file: MANIFEST_FILE, end: MANIFEST_BYTES_MAX };
-    const chunks: Uint8Array[] = [];
-    try {
-      for await (const chunk of chunksFrom(batchSource(source, backup.directory ?? backup.id), range, signal))
-        chunks.push(chunk);
-    } catch (error) {
-      if (error instanceof AppError && error.kind === "not_found") return null;
+    const content = chunksFrom(batches, { id, file: MANIFEST_FILE, at: 0 }, signal);
+    const text = await joinChunks(content, MANIFEST_BYTES_MAX).catch((error: unknown) => {
+      if (isKind(error, "not_found")) return null;
       throw error;
-    }
-    const batch = parseManifest(batchesOf(backup.id), Buffer.concat(chunks).toString("utf8"));
+    });
+    const batch = text && parseManifest(batchesOf(backup.id), text.toString());
     return batch?.id === id && batch.backup === backup.id && isAuthentic(batch) ? batch : null;
   };
 }

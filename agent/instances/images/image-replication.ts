@@ -2,22 +2,27 @@ import { createHash, randomInt } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- reads a file in a private directory
 import { stat } from "node:fs/promises";
 
-import { chunksOf } from "#agent/lib/files/read-chunks.ts";
+import { chunksOf, joinChunks } from "#agent/lib/files/read-chunks.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import type { FileChunk, ImageArchive, ImageFiles } from "#agent/ports/images.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { AppError } from "#shared/errors/app-error.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { IMAGE_CHUNK_BYTES } from "#shared/model/images.ts";
 import type { ImageStore } from "./image-store.ts";
-import { ImageTransfer, PAST_THE_END, WRITE_TIMEOUT_MS, type Upload } from "./image-transfer.ts";
+import { ImageTransfer, type Upload } from "./image-transfer.ts";
 
 /** How many hosts keep each file, whether or not they run its image. */
 const HOLDERS = 3;
 /** An upload is acknowledged once this many hosts have the file on disk. */
 const ACKNOWLEDGED_COPIES = 2;
+/** Includes the fsync of a whole file after its last chunk. */
+const WRITE_TIMEOUT_MS = 120_000;
+/** Reading at this offset returns only a file's size. */
+const PAST_THE_END = Number.MAX_SAFE_INTEGER;
 const WHOLE_FILE_TIMEOUT_MS = 6 * 3_600_000;
 
 interface Deps {
@@ -104,21 +109,28 @@ export class MeshImageFiles implements ImageFiles, Disposable {
   }
 
   async read(checksum: string, offset: number): Promise<FileChunk> {
-    const chunk = await this.#readAnywhere(checksum, offset);
-    if (chunk === null) throw new AppError("not_found", { what: `the image file ${checksum}` });
-    return chunk;
+    const range = { checksum, offset, length: IMAGE_CHUNK_BYTES };
+    for (const peer of this.#sources(checksum)) {
+      try {
+        const { size, content } = await this.#transfer.open(peer, range, this.#shutdown.signal);
+        return { size, offset, data: (await joinChunks(content, range.length)).toString("base64") };
+      } catch {
+        // The next host may have the file.
+      }
+    }
+    throw new AppError("not_found", { what: `the image file ${checksum}` });
   }
 
   async *readFile(checksum: string, signal: AbortSignal): AsyncGenerator<Uint8Array> {
     let offset = 0;
     for (const peer of this.#sources(checksum)) {
       try {
-        const file = await this.#transfer.open(peer, checksum, offset, signal);
-        for await (const bytes of file?.content ?? []) {
+        const file = await this.#transfer.open(peer, { checksum, offset }, signal);
+        for await (const bytes of file.content) {
           offset += bytes.length;
           yield bytes;
         }
-        if (offset === file?.size) return;
+        if (offset === file.size) return;
       } catch {
         // The next host continues at the same offset.
         signal.throwIfAborted();
@@ -127,8 +139,11 @@ export class MeshImageFiles implements ImageFiles, Disposable {
     throw new AppError("not_found", { what: `the image file ${checksum}` });
   }
 
-  async exists(checksum: string): Promise<boolean> {
-    return (await this.#readAnywhere(checksum, PAST_THE_END)) !== null;
+  exists(checksum: string): Promise<boolean> {
+    return this.read(checksum, PAST_THE_END).then(
+      () => true,
+      () => false,
+    );
   }
 
   /** Copies a file to this host if it lacks it, and returns its path. Aborting ends only this caller's wait. */
@@ -157,12 +172,15 @@ export class MeshImageFiles implements ImageFiles, Disposable {
     let reason = areAllUp ? null : "no host that is up has it";
     for (const peer of this.#sources(checksum)) {
       try {
-        const file = await this.#transfer.open(peer, checksum, 0, this.#shutdown.signal);
-        if (file && (await this.#deps.store.writeAll(checksum, { size: file.size, offset: 0 }, file.content)))
-          return;
+        const { size, content } = await this.#transfer.open(
+          peer,
+          { checksum, offset: 0 },
+          this.#shutdown.signal,
+        );
+        if (await this.#deps.store.writeAll(checksum, { size, offset: 0 }, content)) return;
       } catch (error) {
         this.#shutdown.signal.throwIfAborted();
-        reason = errorMessage(error);
+        if (!isKind(error, "not_found")) reason = errorMessage(error);
       }
     }
     if (reason !== null)
@@ -183,16 +201,6 @@ export class MeshImageFiles implements ImageFiles, Disposable {
       throw new ImageFileLost(checksum, `reading it from the backup store failed: ${errorMessage(error)}`);
     });
     if (!(await store.has(checksum))) throw new ImageFileLost(checksum, "");
-  }
-
-  async #readAnywhere(checksum: string, offset: number): Promise<FileChunk | null> {
-    for (const peer of this.#sources(checksum)) {
-      const chunk = await this.#transfer
-        .readChunk(peer, checksum, offset, this.#shutdown.signal)
-        .catch(() => null);
-      if (chunk !== null) return chunk;
-    }
-    return null;
   }
 
   /** Lists this host, then a random holder, which spreads the load of a release. Other hosts may have the file too. */

@@ -13,9 +13,8 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { writeHashed } from "#agent/lib/files/write-hashed.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { FileChunk } from "#agent/ports/images.ts";
-import type { ByteSource } from "#agent/ports/mesh-transport.ts";
+import type { ByteContent } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { CHUNK_BYTES } from "#agent/lib/files/read-chunks.ts";
 
 const TRANSFERS_MAX = 32;
 const QUEUED_CHUNKS_MAX = 256;
@@ -59,25 +58,12 @@ export class ImageStore {
   }
 
   /** Returns null if this host lacks the file. */
-  async read(checksum: string, offset: number): Promise<FileChunk | null> {
-    if (!(await this.has(checksum))) return null;
-    await using file = await open(this.pathOf(checksum), "r");
-    const { size } = await file.stat();
-    const { buffer, bytesRead } = await file.read(Buffer.alloc(CHUNK_BYTES), { position: offset });
-    return { size, offset, data: buffer.toString("base64", 0, bytesRead) };
+  async sizeOf(checksum: string): Promise<number | null> {
+    return (await this.has(checksum)) ? (await stat(this.pathOf(checksum))).size : null;
   }
 
-  /** Appends to a file and returns whether it is complete. Chunks come in order; one may be sent again. */
-  write(checksum: string, chunk: FileChunk): Promise<boolean> {
-    return this.#write(checksum, chunk, Buffer.from(chunk.data, "base64"));
-  }
-
-  /** Appends consecutive chunks to a file, and returns whether it is complete. */
-  async writeAll(
-    checksum: string,
-    { size, offset }: FilePosition,
-    content: ReturnType<ByteSource>,
-  ): Promise<boolean> {
+  /** Appends consecutive chunks to a file, and returns whether it is complete. Bytes may be sent again. */
+  async writeAll(checksum: string, { size, offset }: FilePosition, content: ByteContent): Promise<boolean> {
     let at = offset;
     for await (const bytes of content) {
       if (await this.#write(checksum, { size, offset: at }, bytes)) return true;

@@ -3,6 +3,7 @@ import type { FileHandle } from "node:fs/promises";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { allocatedBlocks } from "#agent/instances/drivers/qemu/disk-extents.ts";
+import type { ByteContent } from "#agent/ports/mesh-transport.ts";
 import { BLOCK_BYTES, type BlockRange } from "#shared/instances/block-ranges.ts";
 
 /** Block-level access to a disk file. QEMU may be using it concurrently, and may have replaced it with anything. */
@@ -28,22 +29,37 @@ export class DiskFile implements AsyncDisposable {
     return this.blocks === 0 ? [] : allocatedBlocks(this.#file.fd);
   }
 
-  async read(block: number, into = Buffer.allocUnsafe(BLOCK_BYTES)): Promise<Buffer> {
-    const { bytesRead } = await this.#file.read(into, 0, BLOCK_BYTES, this.#startOf(block));
-    if (bytesRead < BLOCK_BYTES) throw new Error("a disk file is smaller than expected");
-    return into;
+  /** Yields blocks through one buffer, so each is valid only until the next. */
+  async *read(blocks: readonly number[]): AsyncGenerator<Buffer> {
+    const buffer = Buffer.allocUnsafe(BLOCK_BYTES);
+    for (const block of blocks) {
+      const { bytesRead } = await this.#file.read(buffer, 0, BLOCK_BYTES, this.#startOf(block));
+      if (bytesRead < BLOCK_BYTES) throw new Error("a disk file is smaller than expected");
+      yield buffer;
+    }
   }
 
   async hashes(blocks: readonly number[]): Promise<string[]> {
-    const [found, buffer] = [[] as string[], Buffer.allocUnsafe(BLOCK_BYTES)];
-    for (const block of blocks) found.push(hash("sha256", await this.read(block, buffer), "base64"));
+    const found: string[] = [];
+    for await (const data of this.read(blocks)) found.push(hash("sha256", data, "base64"));
     return found;
   }
 
-  async write(block: number, data: Buffer): Promise<void> {
-    if (data.length !== BLOCK_BYTES) throw new Error("a block has the wrong size");
-    const { bytesWritten } = await this.#file.write(data, 0, BLOCK_BYTES, this.#startOf(block));
-    if (bytesWritten < BLOCK_BYTES) throw new Error("the host's disk is full");
+  /** Writes blocks, each in one piece. `content` has their bytes, in chunks of any size. */
+  async write(blocks: readonly number[], content: ByteContent): Promise<void> {
+    const [starts, buffer] = [blocks.map((block) => this.#startOf(block)), Buffer.allocUnsafe(BLOCK_BYTES)];
+    let filled = 0;
+    for await (const chunk of content)
+      for (let at = 0; at < chunk.length;) {
+        if (starts.length === 0) throw new Error("more data was sent than the blocks hold");
+        const part = chunk.subarray(at, at + BLOCK_BYTES - filled);
+        buffer.set(part, filled);
+        [at, filled] = [at + part.length, (filled + part.length) % BLOCK_BYTES];
+        if (filled > 0) continue;
+        const { bytesWritten } = await this.#file.write(buffer, 0, BLOCK_BYTES, starts.shift());
+        if (bytesWritten < BLOCK_BYTES) throw new Error("the host's disk is full");
+      }
+    if (starts.length > 0) throw new Error("less data was sent than the blocks hold");
   }
 
   sync(): Promise<void> {

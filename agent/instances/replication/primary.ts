@@ -7,7 +7,7 @@ import type { InstanceStorage } from "#agent/instances/storage/instance-storage.
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
@@ -34,7 +34,7 @@ const RESUMABLE_STATES: ReadonlySet<string> = new Set(["prelaunch", "running", "
 
 export interface PrimaryDeps {
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
-  readonly transport: Pick<Transport, "self" | "request">;
+  readonly transport: Omit<FileTransport, "onRequest">;
   readonly clock: Clock;
   readonly log: Log;
   readonly driver: Pick<QemuDriver, "inspect" | "mirrorOf">;
@@ -279,6 +279,7 @@ export class ReplicationPrimary implements AsyncDisposable {
       mirror,
       request: (rpc, body) =>
         rpc.call(transport, host, { ...body, uuid, session: opened.session } as never, options),
+      offer: (source) => transport.streams.offer(host, source),
       progress,
     });
     signal.throwIfAborted();

@@ -1,14 +1,13 @@
 import { Type } from "typebox";
 
 import { PlainUuid } from "#agent/instances/path-component-validation.ts";
-import { defineRpc } from "#agent/lib/rpc.ts";
+import { defineRpc, StreamTicket } from "#agent/lib/rpc.ts";
 import { BlockRange, BLOCK_RANGES_MAX } from "#shared/instances/block-ranges.ts";
 import { DiskWriters } from "#shared/instances/disk-writer-history.ts";
 
 // Requests that an instance's host sends to the host of its disk replica, in this order.
 
-export const COMPARE_BLOCKS_MAX = 64;
-export const WRITE_BLOCKS_MAX = 4;
+export const BATCH_BLOCKS_MAX = 64;
 
 const Index = Type.Integer({ minimum: 0 });
 
@@ -32,24 +31,20 @@ export const OpenResponse = Type.Object({
 
 export const Session = Type.Object({ uuid: PlainUuid, session: Type.String() });
 export type Session = Type.Static<typeof Session>;
-const Blocks = (max: number) => ({
-  ...Session.properties,
-  disk: PlainUuid,
-  blocks: Type.Array(Index, { maxItems: max }),
-});
-/** Compares block hashes with a disk replica. The response lists the blocks that differ. */
-const CompareRequest = Type.Object({ ...Blocks(COMPARE_BLOCKS_MAX), hashes: Type.Array(Type.String()) });
-const CompareResponse = Type.Array(Index, { maxItems: COMPARE_BLOCKS_MAX });
-/** Writes base64-encoded blocks to a disk replica. The response is sent once they are on disk. */
-const WriteRequest = Type.Object({ ...Blocks(WRITE_BLOCKS_MAX), data: Type.Array(Type.String()) });
+const Blocks = Type.Array(Index, { maxItems: BATCH_BLOCKS_MAX });
+export const Batch = Type.Object({ ...Session.properties, disk: PlainUuid, blocks: Blocks });
 
 export const OPEN = defineRpc("instances.replica.open", "bulk", {
   request: OpenRequest,
   response: OpenResponse,
 });
+/** Compares block hashes with a disk replica. The response lists the blocks that differ. */
 export const COMPARE = defineRpc("instances.replica.compare", "bulk", {
-  request: CompareRequest,
-  response: CompareResponse,
+  request: Type.Object({ ...Batch.properties, hashes: Type.Array(Type.String()) }),
+  response: Blocks,
 });
-export const WRITE = defineRpc("instances.replica.write", "bulk", { request: WriteRequest });
+/** Writes blocks from a stream to a disk replica. The response is sent once they are on disk. */
+export const WRITE = defineRpc("instances.replica.write-stream", "bulk", {
+  request: Type.Object({ ...Batch.properties, ticket: StreamTicket }),
+});
 export const FINISH = defineRpc("instances.replica.finish", "bulk", { request: Session });

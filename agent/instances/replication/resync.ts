@@ -3,17 +3,11 @@ import type { Static } from "typebox";
 import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import type { DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
 import type { Rpc } from "#agent/lib/rpc.ts";
+import type { ByteSource, StreamOffer } from "#agent/ports/mesh-transport.ts";
 import { blockBatches, countBlocks, mergeRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
 import { DiskFile } from "./disk-file.ts";
-import {
-  COMPARE,
-  COMPARE_BLOCKS_MAX,
-  FINISH,
-  WRITE,
-  WRITE_BLOCKS_MAX,
-  type OpenResponse,
-  type Session,
-} from "./protocol.ts";
+import * as level6 from "./level-6/base64-blocks.ts";
+import { BATCH_BLOCKS_MAX, COMPARE, FINISH, WRITE, type OpenResponse, type Session } from "./protocol.ts";
 
 // Resyncs a disk replica. A running guest already writes to both copies, so a block that matched once stays equal. A
 // copied block may overwrite a newer guest write, so it is compared again. Blocks that keep differing are copied with
@@ -42,6 +36,8 @@ interface ResyncContext {
     rpc: Rpc<Request, Response>,
     body: NoInfer<Omit<Request, keyof Session>>,
   ) => Promise<Response>;
+  /** Offers a stream to that host. */
+  readonly offer: (source: ByteSource) => StreamOffer;
   readonly progress: Progress;
 }
 
@@ -88,22 +84,23 @@ async function converge(
 /** Copies the blocks that differ on the replica and returns them. */
 async function copyDiffering(
   suspects: readonly SuspectBlocks[],
-  { request, progress }: ResyncContext,
+  { request, offer, progress }: ResyncContext,
 ): Promise<SuspectBlocks[]> {
   progress.all += sizeOf(suspects);
   const copied: SuspectBlocks[] = [];
   for (const { uuid: disk, file, ranges } of suspects) {
     const sent: BlockRange[] = [];
-    for (const blocks of blockBatches(ranges, COMPARE_BLOCKS_MAX)) {
-      const response = await request(COMPARE, { disk, blocks, hashes: await file.hashes(blocks) });
-      const differing = mergeRanges(response.map((block) => [block, block + 1]));
-      for (const batch of blockBatches(differing, WRITE_BLOCKS_MAX)) {
-        const data: string[] = [];
-        for (const block of batch) data.push((await file.read(block)).toString("base64"));
-        await request(WRITE, { disk, blocks: batch, data });
-        progress.sent += batch.length;
+    for (const blocks of blockBatches(ranges, BATCH_BLOCKS_MAX)) {
+      const differing = await request(COMPARE, { disk, blocks, hashes: await file.hashes(blocks) });
+      if (differing.length > 0) {
+        const content = file.read(differing);
+        using stream = offer(() => content);
+        await request(WRITE, { disk, blocks: differing, ticket: stream.ticket }).catch((error: unknown) =>
+          level6.writeInstead(error, differing, content, (some) => request(level6.WRITE, { disk, ...some })),
+        );
       }
-      sent.push(...differing);
+      sent.push(...mergeRanges(differing.map((block) => [block, block + 1])));
+      progress.sent += differing.length;
       progress.compared += blocks.length;
     }
     copied.push({ uuid: disk, file, ranges: mergeRanges(sent) });

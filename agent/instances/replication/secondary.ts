@@ -8,7 +8,7 @@ import { DisksLostError, type InstanceStorage } from "#agent/instances/storage/i
 import { desiredInstanceOf } from "#agent/instances/desired-instance.ts";
 import type { Rpc } from "#agent/lib/rpc.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { ByteContent, FileTransport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { coarsenRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
 import { unknownWriter, type DiskWriters } from "#shared/instances/disk-writer-history.ts";
@@ -16,8 +16,10 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { DiskFile } from "./disk-file.ts";
+import * as level6 from "./level-6/base64-blocks.ts";
 import { nullIfDamaged, readHistory, writeHistory } from "./writer-history.ts";
 import {
+  type Batch,
   COMPARE,
   FINISH,
   OPEN,
@@ -28,10 +30,11 @@ import {
 } from "./protocol.ts";
 
 const QUORUM_TIMEOUT_MS = 5000;
+const STALL_MS = 60_000;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
-  readonly transport: Pick<Transport, "self" | "onRequest">;
+  readonly transport: Omit<FileTransport, "request">;
   readonly driver: Pick<QemuDriver, "kill" | "inspect" | "serveReplica">;
   readonly storage: Pick<InstanceStorage, "ensure" | "remove" | "directoryOf">;
   /** Runs `work` while no other operation on the instance runs on this host. */
@@ -62,13 +65,10 @@ export class ReplicationSecondary {
       const own = await file.hashes(blocks);
       return blocks.filter((_block, i) => own[i] !== hashes[i]);
     });
-    this.#serve(WRITE, async ({ paths }, { disk, blocks, data }) => {
-      await using file = await DiskFile.open(diskIn(paths, disk), "write");
-      for (const [i, block] of blocks.entries())
-        await file.write(block, Buffer.from(data[i] ?? "", "base64"));
-      await file.sync();
-      return null;
-    });
+    this.#serve(WRITE, ({ paths }, batch, _instance, { from, signal }) =>
+      write(paths, batch, transport.streams.read(from, batch.ticket, { stallMs: STALL_MS, signal })),
+    );
+    this.#serve(level6.WRITE, ({ paths }, batch) => write(paths, batch, level6.decode(batch.data)));
     this.#serve(FINISH, async ({ paths, writers }, { uuid }, instance) => {
       this.#sessions.delete(uuid);
       // Writes of a guest that last ran on this host may still be only in the page cache.
@@ -83,9 +83,14 @@ export class ReplicationSecondary {
 
   #serve<Request extends Session, Response>(
     rpc: Rpc<Request, Response>,
-    work: (known: ResyncSession, request: Request, instance: Instance) => Promise<Response>,
+    work: (
+      known: ResyncSession,
+      request: Request,
+      instance: Instance,
+      call: { readonly from: string; readonly signal: AbortSignal },
+    ) => Promise<Response>,
   ): void {
-    rpc.handle(this.#deps.transport, (request, from) => {
+    rpc.handle(this.#deps.transport, (request, from, signal) => {
       const { uuid, session } = request;
       const requireSession = (): ResyncSession => {
         const known = this.#sessions.get(uuid);
@@ -96,7 +101,7 @@ export class ReplicationSecondary {
       requireSession();
       return this.#runExclusive(uuid, () => {
         const known = requireSession();
-        return work(known, request, this.#requireBehind(from, uuid, known.epoch));
+        return work(known, request, this.#requireBehind(from, uuid, known.epoch), { from, signal });
       });
     });
   }
@@ -184,6 +189,13 @@ export class ReplicationSecondary {
     const what = `bring the replica on ${nameOf(registry.state, transport.self)} up to date`;
     return new AppError("change_refused", { what, reason });
   }
+}
+
+async function write(paths: InstancePaths, { disk, blocks }: Static<typeof Batch>, content: ByteContent) {
+  await using file = await DiskFile.open(diskIn(paths, disk), "write");
+  await file.write(blocks, content);
+  await file.sync();
+  return null;
 }
 
 function diskIn({ disks }: InstancePaths, uuid: string): InstancePaths["disks"][number] {

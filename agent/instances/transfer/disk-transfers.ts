@@ -1,5 +1,6 @@
-import { randomUUID } from "node:crypto";
+import { addAbortListener } from "node:events";
 import { dirname } from "node:path";
+import { addAbortSignal } from "node:stream";
 
 import { Type, type Static } from "typebox";
 
@@ -7,9 +8,9 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { FileTransport } from "#agent/ports/mesh-transport.ts";
+import type { ByteContent, FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
-import { AppError } from "#shared/errors/app-error.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/operation-plans.ts";
 import { RESTORE_RETAINED_TASK } from "#shared/instances/retained-file-plans.ts";
 import { RetainedId } from "#shared/model/retained-files.ts";
@@ -19,20 +20,19 @@ import { ARRIVAL_MARKER, pack, type ArchiveStream } from "#agent/instances/stora
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/path-component-validation.ts";
 import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
-import { ASKS_FOR_STREAM, GRANTS_STREAM, defineRpc, badRequest, peerRefused } from "#agent/lib/rpc.ts";
-import { raceAbort, raceTimeout } from "#agent/lib/timeouts.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
+import { serveDownloads, type Download } from "#agent/lib/downloads.ts";
 
-/** Size of one chunk of a disk transfer. */
-const CHUNK_BYTES = 512 * 1024;
-const REQUEST_TIMEOUT_MS = 30_000;
-const ARCHIVE_WAIT_MS = REQUEST_TIMEOUT_MS / 2;
-const READ_BARRIER_TIMEOUT_MS = 5000;
-/** Attempts per chunk before the whole disk transfer has to restart. */
+/** Attempts to reach the sender before a disk transfer fails. */
 const TRIES = 10;
 const RETRY_MS = 1000;
-const STALL_MS = TRIES * REQUEST_TIMEOUT_MS;
-/** An outgoing disk transfer is dropped after this long without a request. */
-const IDLE_MS = 60_000;
+/** Allows for tar, which is silent while it looks for a disk's holes. */
+const STALL_MS = 300_000;
+/** While an archive is slow to start, an empty chunk is sent at this interval. */
+const KEEPALIVE_MS = 15_000;
+/** An archive is sent in batches, which saves system calls. The receiver is authorized again for each. */
+const BATCH_BYTES = 512 * 1024;
+const READ_BARRIER_TIMEOUT_MS = 5000;
 
 /** What a host can send: the disks of an instance that is moving or being exported, an export, or retained files. */
 const TransferSubject = Type.Union([
@@ -49,23 +49,7 @@ const RECEIVING_TASKS = {
   retained: [RESTORE_RETAINED_TASK, "retained"],
 } as const;
 
-const ChunkRequest = Type.Intersect([
-  TransferSubject,
-  Type.Object({
-    /** Random ID chosen by the receiver to distinguish transfer attempts. */
-    transfer: Type.String({ maxLength: 64 }),
-    piece: Type.Integer({ minimum: 0 }),
-    ...ASKS_FOR_STREAM,
-  }),
-]);
-type ChunkRequest = Static<typeof ChunkRequest>;
-const ChunkResponse = Type.Object({ data: Type.String(), last: Type.Boolean(), ...GRANTS_STREAM });
-const READ_CHUNK = defineRpc("instances.disks", "bulk", {
-  request: ChunkRequest,
-  response: ChunkResponse,
-  onBadRequest: badRequest("body", "is malformed"),
-  onBadResponse: peerRefused("the disk data is in an unknown format"),
-});
+const READ = { method: "instances.disks", request: TransferSubject, timeoutMs: 30_000, stallMs: STALL_MS };
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
@@ -74,8 +58,8 @@ interface Deps {
   readonly directoryOf: (uuid: string) => string;
   /** Streams an instance's directory as an archive. May be slow to start. */
   readonly pack: (uuid: string, signal: AbortSignal) => Promise<ArchiveStream>;
-  /** Streams retained files as an archive. Omitted if this host retains none. */
-  readonly packRetained?: (id: string, signal: AbortSignal) => Promise<ArchiveStream>;
+  /** Streams retained files as an archive. */
+  readonly packRetained: (id: string, signal: AbortSignal) => Promise<ArchiveStream>;
   /** Returns the directory of the named export. */
   readonly exportOf: (name: string) => string;
   /** Keeps an instance stopped until the result is disposed, so that its disks do not change. */
@@ -94,43 +78,17 @@ interface DownloadOptions {
   readonly check?: () => void;
 }
 
-interface OutgoingTransfer {
-  readonly transfer: string;
-  readonly archive: Promise<Archive>;
-  readonly controller: AbortController;
-  piece: number;
-  /** The last chunk, cached for retries, since a response may be lost or arrive after the receiver's timeout. */
-  lastResponse: Promise<Chunk>;
-  isActive: boolean;
-}
-
-interface Archive {
-  readonly isComplete: ArchiveStream["isComplete"];
-  readonly chunks: AsyncIterator<Buffer>;
-  /** Releases the instance that was stopped for this archive. */
-  readonly end: () => void;
-}
-
-interface Chunk {
-  readonly parts: readonly Buffer[];
-  readonly last: boolean;
-}
-
 /** Copies instance disks between hosts as sparse archives. */
 export class DiskTransfers implements Disposable {
   readonly #deps: Deps;
-  readonly #outgoing = new Map<string, OutgoingTransfer>();
-  #idleTimer: Disposable | null = null;
+  readonly #download: Download<TransferSubject>;
+  readonly #outgoing = new Map<AbortController, TransferSubject>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    READ_CHUNK.handle(deps.transport, async (body, from) => {
-      await this.#authorize(from, body);
-      const offer =
-        body.stream && deps.transport.streams?.offer(from, (signal) => this.#send(from, body, signal));
-      if (offer) return { data: "", last: false, ticket: offer.ticket };
-      const { parts, last } = await this.#serve(body);
-      return { data: Buffer.concat(parts).toString("base64"), last };
+    this.#download = serveDownloads(deps.transport, READ, async (subject, from) => {
+      await this.#authorize(from, subject);
+      return { source: (signal) => this.#send(from, subject, signal) };
     });
   }
 
@@ -176,11 +134,7 @@ export class DiskTransfers implements Disposable {
     const diskMax = Math.max(0, ...disks.map(({ size }) => size));
     await using archive = await ArchiveExtractor.into(into, { diskMax, owner, keepsLinks: true });
     check?.();
-    for await (const bytes of this.#receive(
-      source,
-      { ...subject, transfer: randomUUID(), piece: 0 },
-      signal,
-    )) {
+    for await (const bytes of await this.#request(source, subject, signal)) {
       check?.();
       // The extractor keeps a chunk for longer than a byte stream does.
       await archive.write(Buffer.from(bytes));
@@ -189,51 +143,69 @@ export class DiskTransfers implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    for (const key of this.#outgoing.keys()) this.#drop(key);
-    this.#idleTimer?.[Symbol.dispose]();
+    for (const sending of this.#outgoing.keys()) sending.abort(interrupted());
   }
 
-  async *#receive(source: string, first: ChunkRequest, signal: AbortSignal): AsyncGenerator<Buffer> {
-    const { self, streams } = this.#deps.transport;
-    if (source === self) return yield* this.#send(self, first, signal);
-    for (let piece = 0, isLast = false; !isLast; piece += 1) {
-      const request = { ...first, piece, stream: streams !== undefined };
-      const { data, last, ticket } = await this.#requestChunk(source, request, signal);
-      if (streams && ticket) return yield* streams.read(source, ticket, { stallMs: STALL_MS, signal });
-      yield Buffer.from(data, "base64");
-      isLast = last;
+  async #request(source: string, subject: TransferSubject, signal: AbortSignal): Promise<ByteContent> {
+    for (let tries = 1; ; tries += 1) {
+      try {
+        return (await this.#download(source, subject, signal)).content;
+      } catch (error) {
+        const isLost = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
+        if (!isLost || tries === TRIES) throw error;
+        await this.#deps.clock.sleep(RETRY_MS, signal);
+      }
     }
   }
 
   /** Yields an archive for as long as its receiver is authorized. */
-  async *#send(to: string, first: ChunkRequest, signal: AbortSignal): AsyncGenerator<Buffer> {
+  async *#send(to: string, subject: TransferSubject, ended: AbortSignal): AsyncGenerator<Buffer> {
+    // An instance's disks have a single receiver, so an earlier transfer is an abandoned attempt, and may hold the instance.
+    if (subject.kind === "move" || subject.kind === "instance")
+      for (const [earlier, { kind, of }] of this.#outgoing)
+        if (kind === subject.kind && of === subject.of) earlier.abort(interrupted());
+    const sending = new AbortController();
+    const signal = AbortSignal.any([ended, sending.signal]);
+    this.#outgoing.set(sending, subject);
     try {
-      for (let { piece } = first, isLast = false; !isLast; piece += 1) {
-        await this.#authorize(to, first);
-        const { parts, last } = await raceAbort(this.#serve({ ...first, piece }), signal);
-        yield* parts;
-        isLast = last;
+      await this.#authorize(to, subject);
+      const opening = this.#open(subject, signal);
+      let archive: ArchiveStream | undefined;
+      while (!(archive = await raceTimeout(this.#deps.clock, KEEPALIVE_MS, opening, undefined, signal)))
+        yield Buffer.alloc(0);
+      const batch: Buffer[] = [];
+      let bytes = 0;
+      for await (const chunk of addAbortSignal(signal, archive.content) as AsyncIterable<Buffer>) {
+        batch.push(chunk);
+        bytes += chunk.length;
+        if (bytes < BATCH_BYTES) continue;
+        await this.#authorize(to, subject);
+        yield* batch.splice(0);
+        bytes = 0;
       }
+      yield* batch;
+      if (!(await archive.isComplete))
+        throw refused("send the instance's disks", "a file changed or could not be read");
+    } catch (error) {
+      throw signal.aborted ? signal.reason : error;
     } finally {
-      for (const [key, { transfer }] of this.#outgoing) if (transfer === first.transfer) this.#drop(key);
+      sending.abort();
+      this.#outgoing.delete(sending);
     }
   }
 
-  async #requestChunk(
-    source: string,
-    body: ChunkRequest,
-    signal: AbortSignal,
-  ): Promise<Static<typeof ChunkResponse>> {
-    const { transport, clock } = this.#deps;
-    for (let tries = 1; ; tries += 1) {
-      try {
-        return await READ_CHUNK.call(transport, source, body, { timeoutMs: REQUEST_TIMEOUT_MS, signal });
-      } catch (error) {
-        const isLost = error instanceof AppError && /^peer_(?:unreachable|timeout)$/.test(error.kind);
-        if (!isLost || tries === TRIES) throw error;
-        await clock.sleep(RETRY_MS, signal);
-      }
+  /** Starts an archive. Aborting stops it, and releases the instance that was held for it. */
+  async #open({ kind, of }: TransferSubject, signal: AbortSignal): Promise<ArchiveStream> {
+    const { exportOf, hold, packRetained } = this.#deps;
+    if (kind === "instance") {
+      const held = await hold(of, signal);
+      addAbortListener(signal, () => held[Symbol.dispose]());
     }
+    signal.throwIfAborted();
+    const packOthers = kind === "retained" ? packRetained : this.#deps.pack;
+    const archive = kind === "export" ? pack(exportOf(of)) : await packOthers(of, signal);
+    addAbortListener(signal, archive.stop);
+    return archive;
   }
 
   async #authorize(from: string, body: TransferSubject): Promise<void> {
@@ -244,28 +216,6 @@ export class DiskTransfers implements Disposable {
         "send the instance's disks",
         "the registry does not list the requesting host as their destination",
       );
-  }
-
-  async #serve(body: ChunkRequest): Promise<Chunk> {
-    const { kind, of, transfer, piece } = body;
-    // Several hosts may read an export or retained files concurrently. Other transfers have a single receiver.
-    const key = kind === "export" || kind === "retained" ? transfer : `${kind} ${of}`;
-    const known = this.#outgoing.get(key);
-    const current = known?.transfer === transfer ? known : piece === 0 ? this.#begin(key, body) : null;
-    if (current === null || piece < current.piece || piece > current.piece + 1)
-      throw refused("resume the disk transfer", "the disks must be sent again from the start");
-    current.isActive = true;
-    if (piece > current.piece) {
-      current.piece = piece;
-      current.lastResponse = this.#nextChunk(current.archive);
-    }
-    return current.lastResponse;
-  }
-
-  /** Returns an empty chunk if the archive is slow to start, so that the receiver does not time out. */
-  async #nextChunk(archive: Promise<Archive>): Promise<Chunk> {
-    const started = await raceTimeout(this.#deps.clock, ARCHIVE_WAIT_MS, archive, () => null);
-    return started === null ? { parts: [Buffer.alloc(0)], last: false } : readChunk(started);
   }
 
   async #catchUp(): Promise<void> {
@@ -286,72 +236,12 @@ export class DiskTransfers implements Disposable {
       return step.tasks.some(({ peer, params }) => peer === from && params[key] === of);
     });
   }
-
-  #begin(key: string, { kind, of, transfer }: ChunkRequest): OutgoingTransfer {
-    this.#drop(key);
-    const controller = new AbortController();
-    const archive = this.#open({ kind, of }, controller.signal);
-    archive.catch(() => undefined); // Opening the archive may fail while no request is awaiting it.
-    const lastResponse = Promise.resolve({ parts: [], last: false });
-    const outgoing = { transfer, archive, controller, piece: -1, lastResponse, isActive: true };
-    this.#outgoing.set(key, outgoing);
-    this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#dropIdle());
-    return outgoing;
-  }
-
-  async #open({ kind, of }: TransferSubject, signal: AbortSignal): Promise<Archive> {
-    const { exportOf, hold, packRetained } = this.#deps;
-    const held = kind === "instance" ? await hold(of, signal) : null;
-    const end = (): void => held?.[Symbol.dispose]();
-    if (signal.aborted) end();
-    signal.throwIfAborted();
-    const packing = async (): Promise<ArchiveStream> => {
-      if (kind !== "retained") return kind === "export" ? pack(exportOf(of)) : this.#deps.pack(of, signal);
-      if (packRetained === undefined) throw refused("send the retained files", "this host has none");
-      return packRetained(of, signal);
-    };
-    const { content, isComplete, stop } = await packing().catch((error: unknown) => {
-      end();
-      throw error;
-    });
-    const stopAll = (): void => {
-      stop();
-      end();
-    };
-    if (signal.aborted) stopAll();
-    signal.addEventListener("abort", stopAll, { once: true });
-    return { isComplete, chunks: content[Symbol.asyncIterator]() as AsyncIterator<Buffer>, end };
-  }
-
-  #dropIdle(): void {
-    for (const [key, outgoing] of this.#outgoing) {
-      if (!outgoing.isActive) this.#drop(key);
-      outgoing.isActive = false;
-    }
-  }
-
-  #drop(key: string): void {
-    this.#outgoing.get(key)?.controller.abort();
-    this.#outgoing.delete(key);
-  }
 }
 
 function refused(what: string, reason: string): AppError {
   return new AppError("change_refused", { what, reason });
 }
 
-async function readChunk({ isComplete, chunks, end }: Archive): Promise<Chunk> {
-  const found: Buffer[] = [];
-  let bytes = 0;
-  while (bytes < CHUNK_BYTES) {
-    const { done, value } = await chunks.next();
-    if (done === true) {
-      end();
-      if (!(await isComplete)) throw new Error("the disks of an instance cannot be read");
-      return { parts: found, last: true };
-    }
-    found.push(value);
-    bytes += value.length;
-  }
-  return { parts: found, last: false };
+function interrupted(): AppError {
+  return refused("resume the disk transfer", "the disks must be sent again from the start");
 }

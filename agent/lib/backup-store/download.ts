@@ -3,30 +3,29 @@ import { open } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { joinChunks } from "#agent/lib/files/read-chunks.ts";
 import { writeHashed } from "#agent/lib/files/write-hashed.ts";
 import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import { manifestVerifier } from "./authentication.ts";
 import { readKeys } from "./encryption.ts";
-import { MANIFEST_FILE, parseManifest, type BackupKind, type BackupSource } from "./store-interface.ts";
+import {
+  MANIFEST_FILE,
+  parseManifest,
+  type BackupKind,
+  type BackupSource,
+  type FileRange,
+} from "./store-interface.ts";
 
 const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
-/** A file up to this size comes in one response, which saves the round trip that starts a stream. */
-const SMALL_FILE_BYTES = 32 * 1024;
 
-interface FileRange {
-  readonly id: string;
-  readonly file: string;
-  readonly at?: number;
-  /** No chunk is requested from this offset on. */
-  readonly end?: number;
-}
-
-/** Yields a backup file from the offset `at`, with one request per chunk. */
+/** Yields a range of a backup file. Each chunk is valid only until the next. */
 export async function* chunksFrom(
   source: BackupSource,
-  { id, file, at = 0, end = Infinity }: FileRange,
+  range: FileRange,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
+  if ("readFile" in source) return yield* source.readFile(range, signal);
+  const { id, file, at, end = Infinity } = range;
   for (let offset = at; offset < end;) {
     signal.throwIfAborted();
     const chunk = await source.readChunk(id, file, offset, signal);
@@ -51,10 +50,8 @@ export async function fetchManifest<M extends StoredBackup>(
   { id, authenticated, keyFile }: RequestedBackup,
   signal: AbortSignal,
 ): Promise<M> {
-  const chunks: Uint8Array[] = [];
-  for await (const chunk of chunksFrom(source, { id, file: MANIFEST_FILE, end: MANIFEST_BYTES_MAX }, signal))
-    chunks.push(chunk);
-  const manifest = parseManifest(kind, Buffer.concat(chunks).toString("utf8"));
+  const content = chunksFrom(source, { id, file: MANIFEST_FILE, at: 0 }, signal);
+  const manifest = parseManifest(kind, (await joinChunks(content, MANIFEST_BYTES_MAX)).toString());
   if (manifest === null) throw new Error(`${id} is not a backup that this version of muster can read`);
   if (authenticated === true && !(manifest.id === id && manifestVerifier(await readKeys(keyFile))(manifest)))
     throw new Error(
@@ -75,9 +72,8 @@ export async function fetchBackup(
     await makeDirectory(dirname(to), 0o700);
     await using file = await open(to, "w", 0o600);
     const hash = createHash("sha256");
-    const stream = bytes > SMALL_FILE_BYTES ? source.readFile?.(id, name, signal) : undefined;
     let received = 0;
-    for await (const chunk of stream ?? chunksFrom(source, { id, file: name, end: bytes }, signal)) {
+    for await (const chunk of chunksFrom(source, { id, file: name, at: 0, end: bytes }, signal)) {
       await writeHashed(file, hash, chunk);
       received += chunk.length;
       if (received > bytes) break;

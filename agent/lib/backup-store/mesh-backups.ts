@@ -1,47 +1,43 @@
 import { Type } from "typebox";
 
-import { ASKS_FOR_STREAM, GRANTS_STREAM, defineRpc, badRequest } from "#agent/lib/rpc.ts";
+import { defineRpc } from "#agent/lib/rpc.ts";
+import { serveDownloads, type Download } from "#agent/lib/downloads.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Findings } from "#shared/lib/backup-choice.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { StoredBackup, withoutFindings } from "#shared/model/stored-backups.ts";
+import { StoredBackup } from "#shared/model/stored-backups.ts";
 import { chunksFrom } from "./download.ts";
-import type { BackupKind, BackupSource } from "./store-interface.ts";
+import type { BackupKind, BackupSource, FileRange } from "./store-interface.ts";
 
+/** A chunk may come from a slow bucket. */
 const CHUNK_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 4000;
 /** Only this many of the newest backups are listed for a peer, so that they fit into one response. */
 const BACKUPS_MAX = 2000;
 
 const { id: BackupId, files: Files } = StoredBackup.properties;
+const Offset = Type.Integer({ minimum: 0 });
 
 function defineRpcs<M extends StoredBackup>({ directory, manifest }: BackupKind<M>) {
   const method = `${directory || "databases"}.backups`;
   const Summary = Type.Unsafe<Omit<M, "files">>(Type.Omit(manifest, ["files"]));
   return {
     list: defineRpc(method, "bulk", {
-      response: Type.Object({
-        backups: Type.Array(Summary, { maxItems: BACKUPS_MAX }),
-        /** Absent from agents before 0.6, which pass on whatever a backup.json claims about itself. */
-        hasFindings: Type.Optional(Type.Boolean()),
-      }),
+      response: Type.Object({ backups: Type.Array(Summary, { maxItems: BACKUPS_MAX }) }),
     }),
-    readChunk: defineRpc(`${method}.piece`, "bulk", {
+    download: {
+      method: `${method}.piece`,
       request: Type.Object({
         id: BackupId,
         file: Files.items.properties.name,
-        at: Type.Integer({ minimum: 0 }),
-        ...ASKS_FOR_STREAM,
+        at: Offset,
+        end: Type.Optional(Offset),
       }),
-      /** A chunk of a backup file, Base64-encoded. */
-      response: Type.Object({ piece: Type.String(), ...GRANTS_STREAM }),
-      onBadRequest: badRequest("id", "must name a chunk of a backup file"),
-      onBadResponse: () => {
-        throw new TypeError("a host sent backup data in an unknown format");
-      },
-    }),
+      timeoutMs: CHUNK_MS_MAX,
+      stallMs: CHUNK_MS_MAX,
+    },
   };
 }
 
@@ -58,6 +54,7 @@ export class MeshBackups<
 > implements BackupListing<M> {
   readonly #transport: FileTransport;
   readonly #rpcs: ReturnType<typeof defineRpcs<M>>;
+  readonly #download: Download<FileRange>;
   protected provider: P | null = null;
 
   constructor(kind: BackupKind<M>, { transport }: { readonly transport: FileTransport }) {
@@ -66,15 +63,13 @@ export class MeshBackups<
     this.#rpcs.list.handle(transport, async () => ({
       backups:
         this.provider?.listsForPeers() === true ? (await this.#localSummaries()).slice(0, BACKUPS_MAX) : [],
+      // Without this, an agent of 0.6.0 discards what the listing found out about each backup.
       hasFindings: true,
     }));
-    this.#rpcs.readChunk.handle(transport, async ({ id, file, at, stream }, from, signal) => {
-      const source = this.#source();
-      const offer =
-        stream && transport.streams?.offer(from, (ended) => chunksFrom(source, { id, file, at }, ended));
-      if (offer) return { piece: "", ticket: offer.ticket };
-      const piece = await source.readChunk(id, file, at, signal);
-      return { piece: Buffer.from(piece).toString("base64") };
+    this.#download = serveDownloads(transport, this.#rpcs.download, async (range) => {
+      if (this.provider === null) throw new AppError("not_found", { what: "a backup location on this host" });
+      const { source } = this.provider;
+      return { source: (signal) => chunksFrom(source, range, signal) };
     });
   }
 
@@ -84,36 +79,12 @@ export class MeshBackups<
   }
 
   sourceAt(peer: MemberId): BackupSource {
-    if (peer === this.#transport.self) return this.#source();
+    const download = this.#download;
     return {
-      readChunk: async (id, file, at, signal) => {
-        const options = { timeoutMs: CHUNK_MS_MAX, signal };
-        const response = await this.#rpcs.readChunk.call(this.#transport, peer, { id, file, at }, options);
-        return Buffer.from(response.piece, "base64");
+      async *readFile(range, signal) {
+        yield* (await download(peer, range, signal)).content;
       },
-      readFile: (id, file, signal) => this.#readFile(peer, id, file, signal),
     };
-  }
-
-  async *#readFile(
-    peer: MemberId,
-    id: string,
-    file: string,
-    signal: AbortSignal,
-  ): AsyncGenerator<Uint8Array> {
-    const { streams } = this.#transport;
-    const request = { id, file, at: 0, stream: streams !== undefined };
-    const options = { timeoutMs: CHUNK_MS_MAX, signal };
-    const { piece, ticket } = await this.#rpcs.readChunk.call(this.#transport, peer, request, options);
-    if (streams && ticket) return yield* streams.read(peer, ticket, { stallMs: CHUNK_MS_MAX, signal });
-    const first = Buffer.from(piece, "base64");
-    yield first;
-    yield* chunksFrom(this.sourceAt(peer), { id, file, at: first.length }, signal);
-  }
-
-  #source(): BackupSource {
-    if (this.provider === null) throw new AppError("not_found", { what: "a backup location on this host" });
-    return this.provider.source;
   }
 
   async survey(peers: readonly MemberId[]): ReturnType<BackupListing<M>["survey"]> {
@@ -139,9 +110,7 @@ export class MeshBackups<
   async #listAt(peer: MemberId): Promise<readonly Omit<M, "files">[] | null> {
     if (peer === this.#transport.self) return this.#localSummaries().catch(() => null);
     const listing = this.#rpcs.list.call(this.#transport, peer, {}, { timeoutMs: RESPONSE_MS_MAX });
-    return listing
-      .then(({ backups, hasFindings }) => (hasFindings === true ? backups : backups.map(withoutFindings)))
-      .catch(() => null);
+    return listing.then(({ backups }) => backups).catch(() => null);
   }
 
   async #localSummaries(): Promise<Omit<M, "files">[]> {

@@ -9,7 +9,6 @@ export function readOnlyStore<M extends StoredBackup>(store: BackupStore<M>, rea
     list: (...args) => store.list(...args),
     listIds: (...args) => store.listIds(...args),
     readChunk: (...args) => store.readChunk(...args),
-    ...(store.readFile && { readFile: store.readFile.bind(store) }),
     save: refuse,
     remove: refuse,
     sweep: refuse,

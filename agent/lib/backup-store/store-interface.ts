@@ -27,15 +27,26 @@ export interface NewBackup<M extends StoredBackup> {
 /** The file that describes a backup. It is written last. */
 export const MANIFEST_FILE = "backup.json";
 
-export interface BackupSource {
-  /** Reads a chunk of a backup file, of unspecified size, at offset `at`. Empty at the end of the file. */
-  readChunk(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
-  /** Yields a whole backup file faster than `readChunk`. Each chunk is valid only until the next. */
-  readFile?(id: string, file: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
+/** A backup file from the offset `at`. Reading may stop at `end`, if there is one. */
+export interface FileRange {
+  readonly id: string;
+  readonly file: string;
+  readonly at: number;
+  readonly end?: number;
 }
 
+export interface ChunkReader {
+  /** Reads a chunk of a backup file, of unspecified size, at offset `at`. Empty at the end of the file. */
+  readChunk(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
+}
+
+/** A store, or a stream from one, such as another host's. Read it with `chunksFrom`. */
+export type BackupSource =
+  | ChunkReader
+  | { readFile(range: FileRange, signal: AbortSignal): AsyncIterable<Uint8Array> };
+
 /** Storage for backups of one kind. A backup is visible either completely or not at all. */
-export interface BackupStore<M extends StoredBackup> extends BackupSource {
+export interface BackupStore<M extends StoredBackup> extends ChunkReader {
   /** The backup store's path or URL, for messages. */
   readonly location: string;
   list(signal: AbortSignal): Promise<readonly M[]>;

@@ -20,6 +20,7 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
@@ -45,6 +46,7 @@ beforeEach(async () => {
   const transport = {
     self: SELF,
     request: () => Promise.reject(new Error("alone")),
+    streams: new FakeStreams(),
     onRequest: () => undefined,
   };
   // The server exits with 0, which prevents a restart, once a file named after its instance exists.

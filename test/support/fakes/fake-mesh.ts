@@ -11,6 +11,7 @@ import type {
 } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { FakeStreams } from "./fake-streams.ts";
 
 type ClusterIncarnation = NonNullable<Parameters<Transport["setCluster"]>[0]>;
 
@@ -37,6 +38,7 @@ export interface MeshMessage {
  * cut and healed per direction, and both ends are notified.
  */
 export class FakeMesh {
+  readonly streams = new FakeStreams();
   readonly #clock: Clock;
   readonly #nodes = new Map<MemberId, FakeTransport>();
   readonly #cut = new Set<string>();
@@ -228,6 +230,7 @@ export class FakeMesh {
 /** One agent's end of a FakeMesh. */
 export class FakeTransport implements Transport {
   readonly self: MemberId;
+  readonly streams: FakeStreams;
   readonly #mesh: FakeMesh;
   readonly #clock: Clock;
   readonly #messages = new Map<string, (from: MemberId, body: Wire) => void>();
@@ -246,6 +249,7 @@ export class FakeTransport implements Transport {
 
   constructor(self: MemberId, mesh: FakeMesh, clock: Clock) {
     this.self = self;
+    this.streams = mesh.streams;
     this.#mesh = mesh;
     this.#clock = clock;
   }

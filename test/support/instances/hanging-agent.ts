@@ -3,6 +3,7 @@ import { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -18,6 +19,7 @@ const by = { by: "agent" };
 await registry.submit(makeCluster(makeMember(1, { peer: SELF })), by);
 const transport = {
   self: SELF,
+  streams: new FakeStreams(),
   request: () => Promise.reject(new Error("alone")),
   onRequest: () => undefined,
 };

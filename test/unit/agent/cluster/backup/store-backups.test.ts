@@ -16,6 +16,7 @@ import type { Command } from "#shared/registry/command-catalog.ts";
 import { recordSet } from "#shared/registry/reducers/result-types.ts";
 import { rehashRecords } from "#shared/registry/state-hash.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
@@ -202,7 +203,7 @@ test("a host takes a lost image file from the store, unless it is another file",
   for (const text of ["app", "swapped"]) await addImage(text);
   await writeFile(join(root, checksumOf("swapped")), "something else");
   await runAfter(0);
-  const transport = { self: "peer-1", request: vi.fn(), onRequest: vi.fn() };
+  const transport = { self: "peer-1", request: vi.fn(), streams: new FakeStreams(), onRequest: vi.fn() };
   const store = new ImageStore({ clock }, join(root, "image-files"));
   using files = new MeshImageFiles({
     registry,
@@ -219,7 +220,7 @@ test("a host takes a lost image file from the store, unless it is another file",
 test("an image file is not reported as lost while it is read from the store", async () => {
   const { runAfter, addImage, backups: archive, registry } = startLeader("one");
   await addImage("app");
-  const transport = { self: "peer-1", request: vi.fn(), onRequest: vi.fn() };
+  const transport = { self: "peer-1", request: vi.fn(), streams: new FakeStreams(), onRequest: vi.fn() };
   await using images = new RegistryImages(
     { registry, membership: { isAlive: () => true }, transport, archive, clock, log: new RecordingLog() },
     root,

@@ -16,7 +16,7 @@ let clock: FakeClock;
 let store: ImageStore;
 
 const write = (offset: number, text: string, size = TEXT.length) =>
-  store.write(CHECKSUM, { size, offset, data: btoa(text) });
+  store.writeAll(CHECKSUM, { size, offset }, [Buffer.from(text)]);
 
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), "muster-image-store-"));
@@ -31,7 +31,7 @@ test("a file appears only when complete, even if chunks repeat or overlap", asyn
     false,
     false,
   ]);
-  expect(await store.read(CHECKSUM, 0)).toBeNull();
+  expect(await store.has(CHECKSUM)).toBe(false);
   expect([await write(7, "789"), await write(0, "0")]).toEqual([true, true]);
   expect(readFileSync(store.pathOf(CHECKSUM), "utf8")).toBe(TEXT);
 });

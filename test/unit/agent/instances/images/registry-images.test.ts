@@ -8,6 +8,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { RegistryImages } from "#agent/instances/images/registry-images.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
 
 const { signal } = new AbortController();
@@ -29,6 +30,7 @@ beforeEach(async () => {
   const transport = {
     self: instanceNamed(cluster.state, "web")?.host ?? "",
     request: async () => true,
+    streams: new FakeStreams(),
     onRequest: () => {},
   };
   images = new RegistryImages(

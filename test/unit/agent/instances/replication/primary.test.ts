@@ -11,6 +11,7 @@ import type { Submitted } from "#agent/ports/registry.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
@@ -52,7 +53,7 @@ async function setUp(status: string) {
   const primary = new ReplicationPrimary(
     {
       registry: { state: log.state, submit, readBarrier: async () => log.state.index },
-      transport: { self: "peer-1", request: () => expect.unreachable() },
+      transport: { self: "peer-1", streams: new FakeStreams(), request: () => expect.unreachable() },
       clock: new FakeClock(),
       log: new RecordingLog(),
       driver: { inspect: async () => ({ state: "up" }) as never, mirrorOf: async () => mirror as DiskMirror },

@@ -8,14 +8,15 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { catchUp } from "#agent/instances/replication/resync.ts";
 import { DiskFile } from "#agent/instances/replication/disk-file.ts";
 import { claimDisks } from "#agent/instances/replication/writer-history.ts";
-import { OPEN, WRITE, type OpenResponse } from "#agent/instances/replication/protocol.ts";
+import { OPEN, WRITE } from "#agent/instances/replication/protocol.ts";
 import { ReplicationSecondary } from "#agent/instances/replication/secondary.ts";
 import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
-import type { Static } from "typebox";
+import type { ByteSource } from "#agent/ports/mesh-transport.ts";
 import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 
 // Tests both sides of a disk replica's catch-up on real files. See test/e2e/instances/vm-disk-replication.test.ts for tests with QEMU.
@@ -23,6 +24,7 @@ import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-bu
 const uuid = "i-1";
 const [A, B] = ["peer-1", "peer-2"];
 const WRITERS = [{ term: 1, host: "host-1" }];
+const OPTIONS = { timeoutMs: 1000, signal: new AbortController().signal };
 let directory: string;
 
 beforeEach(async () => {
@@ -41,7 +43,8 @@ async function createFixture() {
   const epoch = () => currentInstance().replica?.epoch ?? 0;
   /** Registry commands that the secondary host receives only through a read barrier. */
   const missedCommands: Command[] = [];
-  const handlers = new Map<string, Parameters<Transport["onRequest"]>[1]>();
+  const mesh = new FakeMesh({ clock: new FakeClock() });
+  const [primary, stranger] = [mesh.join(A), mesh.join("peer-3")];
   const storage = new InstanceStorage({ local: join(directory, "second"), shared: null });
   new ReplicationSecondary({
     registry: {
@@ -51,7 +54,7 @@ async function createFixture() {
         return log.state.index;
       },
     },
-    transport: { self: B, onRequest: (method, handler) => void handlers.set(method, handler) },
+    transport: mesh.join(B),
     driver: {
       kill: async () => undefined,
       inspect: async () => ({ state: "absent" }),
@@ -60,14 +63,19 @@ async function createFixture() {
     storage,
     runExclusive: (_uuid, work) => work(),
   }).serve();
-  const request = async ({ method }: { method: string }, body: object, from = A) =>
-    (await handlers.get(method)?.(from, { uuid, ...body }, new AbortController().signal)) ?? null;
-  const openSession = async (writers = WRITERS, from = A) =>
-    (await request(OPEN, { epoch: epoch(), writers, key: null }, from)) as Static<typeof OpenResponse>;
+  const write = (session: string, blocks: number[], source: ByteSource, from = primary) =>
+    WRITE.call(
+      from,
+      B,
+      { uuid, session, disk: disk.uuid, blocks, ticket: from.streams.offer(B, source).ticket },
+      OPTIONS,
+    );
+  const openSession = (writers = WRITERS, from = primary) =>
+    OPEN.call(from, B, { uuid, epoch: epoch(), writers, key: null }, OPTIONS);
   const [own, replica] = [join(directory, "own"), storage.pathsOf(currentInstance()).disks[0]?.path ?? ""];
   await writeFile(own, randomBytes(4 * BLOCK_BYTES));
-  /** Runs a catch-up of the replica. `before` simulates guest activity while a request is in flight. */
-  const copy = async (before?: (method: string) => Promise<void>) => {
+  /** Runs a catch-up of the replica. `before` simulates guest activity after a block was read, and before it is written. */
+  const copy = async (before?: () => Promise<void>) => {
     const opened = await openSession();
     const guest = { isStill: false };
     const whilePaused = async (work: () => Promise<unknown>) => {
@@ -78,10 +86,15 @@ async function createFixture() {
       disks: [{ ...disk, path: own }],
       opened,
       mirror: before ? { changesOf: async () => null, drain: async () => undefined, whilePaused } : null,
-      request: async (rpc, body) => {
-        if (!guest.isStill) await before?.(rpc.method);
-        return rpc.parseResponse(await request(rpc, { ...body, session: opened.session }), B);
-      },
+      request: (rpc, body) =>
+        rpc.call(primary, B, { ...body, uuid, session: opened.session } as never, OPTIONS),
+      offer: (source) =>
+        primary.streams.offer(B, async function* (signal) {
+          for await (const block of source(signal)) {
+            if (!guest.isStill) await before?.();
+            yield block;
+          }
+        }),
       progress: { all: 0, compared: 0, sent: 0 },
     });
     log.must({ type: "instance.caught_up", uuid, epoch: epoch(), state: "mirrored" });
@@ -93,7 +106,8 @@ async function createFixture() {
     log,
     now: currentInstance,
     unheard: missedCommands,
-    request,
+    write,
+    stranger,
     opening: openSession,
     copy,
     fallBehind,
@@ -105,8 +119,7 @@ async function createFixture() {
 
 test("disks converge even if every copied block overwrites a newer guest write", async () => {
   const { copy, areTwins: areDisksEqual, own, replica } = await createFixture();
-  await copy(async (method) => {
-    if (method !== WRITE.method) return;
+  await copy(async () => {
     const data = randomBytes(512);
     for (const path of [own, replica]) {
       await using file = await open(path, "r+");
@@ -117,17 +130,27 @@ test("disks converge even if every copied block overwrites a newer guest write",
 });
 
 test("a replica accepts writes only while behind, from the instance's host, in the latest session", async () => {
-  const { request, opening: openSession, copy, fallBehind, areTwins: areDisksEqual } = await createFixture();
-  const block = { disk: "d-1", blocks: [0], data: [randomBytes(BLOCK_BYTES).toString("base64")] };
-  await expect(openSession(WRITERS, "peer-3")).rejects.toThrow("host or replica has changed in the registry");
+  const {
+    write,
+    stranger,
+    opening: openSession,
+    copy,
+    fallBehind,
+    areTwins: areDisksEqual,
+  } = await createFixture();
+  const block = () => [randomBytes(BLOCK_BYTES)];
+  await expect(openSession(WRITERS, stranger)).rejects.toThrow("host or replica has changed in the registry");
   const first = await openSession();
   const last = await copy();
   for (const { session } of [first, last])
-    await expect(request(WRITE, { ...block, session })).rejects.toThrow("must be restarted");
+    await expect(write(session, [0], block)).rejects.toThrow("must be restarted");
   await expect(openSession()).rejects.toThrow("host or replica has changed in the registry");
   fallBehind();
   const { session } = await openSession();
-  await expect(request(WRITE, { ...block, blocks: [4], session })).rejects.toThrow("beyond the end");
+  await expect(write(session, [0], block, stranger)).rejects.toThrow("host or replica has changed");
+  await expect(write(session, [], block)).rejects.toThrow("more data");
+  await expect(write(session, [0], () => [randomBytes(BLOCK_BYTES - 1)])).rejects.toThrow("less data");
+  await expect(write(session, [4], block)).rejects.toThrow("beyond the end");
   expect(await areDisksEqual()).toBe(true);
 });
 

@@ -1,9 +1,21 @@
 import { execFileSync } from "node:child_process";
-import { access, mkdir, mkdtemp, open, readFile, rm, stat, symlink, writeFile } from "node:fs/promises";
+import {
+  access,
+  appendFile,
+  mkdir,
+  mkdtemp,
+  open,
+  readFile,
+  rm,
+  stat,
+  symlink,
+  writeFile,
+} from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
 
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { pack } from "#agent/instances/storage/archives/tar-writer.ts";
 import { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
@@ -14,6 +26,7 @@ import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/operation-plans.ts";
 import { jobCommand, type StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 
@@ -22,8 +35,10 @@ type Handler = Parameters<Transport["onRequest"]>[1];
 const UUID = "i-1";
 let root: string;
 let log: RegistryLog;
-/** Fake clock whose `sleep` returns immediately. */
-const clock = Object.assign(new FakeClock(), { sleep: async () => undefined });
+const { signal } = new AbortController();
+const METHOD = "instances.disks";
+const clock = new FakeClock();
+const streams = new FakeStreams();
 let handlers: Map<string, Handler>;
 /** Number of requests that are executed but whose responses are dropped. */
 let responsesToDrop: number;
@@ -31,8 +46,12 @@ let requestCount: number;
 let hosts: Map<string, DiskTransfers>;
 /** Log of instance pause and resume events. */
 let holds: string[];
+/** Resolves once a held instance has stopped. */
+let stopped: Promise<void>;
 /** Applies the registry updates that hosts receive during a read barrier. */
 let applyMissedUpdates: (() => void) | null;
+
+const handlerOf = (peer: string, method = METHOD) => handlers.get(`${peer} ${method}`) as Handler;
 
 function addHost(peer: string): DiskTransfers {
   const transfers = new DiskTransfers({
@@ -46,23 +65,22 @@ function addHost(peer: string): DiskTransfers {
     clock,
     directoryOf: (uuid) => join(root, peer, uuid),
     pack: async (uuid) => pack(join(root, peer, uuid)),
+    packRetained: () => expect.unreachable(),
     exportOf: (name) => join(root, peer, "exports", name),
     hold: async (uuid) => {
       holds.push(`${uuid} stands still`);
+      await stopped;
       return { [Symbol.dispose]: () => void holds.push("goes on") };
     },
     ownerOf: async () => null,
     transport: {
       self: peer,
-      onRequest: (_method, handler) => void handlers.set(peer, handler),
-      request: async (to, _stream, _method, body) => {
+      streams,
+      onRequest: (method, handler) => void handlers.set(`${peer} ${method}`, handler),
+      request: async (to, _stream, method, body) => {
         requestCount += 1;
-        const response = await (handlers.get(to) as Handler)(
-          peer,
-          structuredClone(body),
-          new AbortController().signal,
-        );
-        if (requestCount % 2 === 0 && (responsesToDrop -= 1) >= 0) {
+        const response = await handlerOf(to, method)(peer, structuredClone(body), signal);
+        if ((responsesToDrop -= 1) >= 0) {
           throw new AppError("peer_timeout", { peer: to });
         }
         return JSON.parse(JSON.stringify(response)) as Wire;
@@ -82,6 +100,7 @@ beforeEach(async () => {
   handlers = new Map();
   hosts = new Map();
   holds = [];
+  stopped = Promise.resolve();
   [responsesToDrop, requestCount, applyMissedUpdates] = [0, 0, null];
   const disks = [{ uuid: "d", name: null, size: 64 }];
   const spec = makeInstanceSpec(1, { disk_template: "file", disks });
@@ -112,7 +131,12 @@ test("transfers disks intact and sparse despite lost responses", async () => {
   responsesToDrop = 2;
   await mkdir(path("peer-2"), { recursive: true });
   await writeFile(path("peer-2", "older"), "from another time");
-  await fetchAs("peer-2");
+  const fetching = fetchAs("peer-2");
+  for (const count of [1, 2]) {
+    await expect.poll(() => requestCount).toBe(count);
+    await clock.advance(1000);
+  }
+  await fetching;
   const checksum = (peer: string) =>
     execFileSync("cksum", [path(peer, "disk-d")], { encoding: "utf8" }).split(" ", 2);
   expect(checksum("peer-2")).toEqual(checksum("peer-1"));
@@ -136,8 +160,7 @@ test("sends disks only to the host named in the registry", async () => {
 });
 
 test("rejects path traversal in instance and export names", async () => {
-  const request = handlers.get("peer-1") as Handler;
-  const { signal } = new AbortController();
+  const request = handlerOf("peer-1");
   const bring = hosts.get("peer-2") as DiskTransfers;
   const before = requestCount;
   for (const [kind, of] of [
@@ -146,9 +169,7 @@ test("rejects path traversal in instance and export names", async () => {
     ["export", ".."],
     ["export", "a/../.."],
   ] as const) {
-    await expect(request("peer-2", { kind, of, transfer: "t", piece: 0 }, signal)).rejects.toThrow(
-      "malformed",
-    );
+    await expect(request("peer-2", { kind, of }, signal)).rejects.toThrow("malformed");
     const arrival = { into: join(root, "into"), disks: [], signal };
     await expect(bring.download({ kind, of }, "peer-1", arrival)).rejects.toThrow("malformed");
   }
@@ -204,20 +225,54 @@ test("catches up with the registry before rejecting a request for an unknown job
   expect(await readFile(join(root, "copy of peer-3", "home", "letter"), "utf8")).toBe("dear");
 });
 
-test.each<[string, (request: () => Promise<unknown>) => unknown]>([
-  ["the requests stop", () => clock.advance(120_000)],
-  ["the receiver starts over", (request) => request()],
+/** Starts to copy the instance to the third host, and returns the stream. */
+async function openCopy(abort = new AbortController()) {
+  const response = await handlerOf("peer-1")("peer-3", { kind: "instance", of: UUID, stream: true }, signal);
+  return streams.read("peer-1", (response as { ticket: string }).ticket, {
+    stallMs: 0,
+    signal: abort.signal,
+  });
+}
+
+test.each<[string, (abort: AbortController) => unknown]>([
+  ["the stream ends", (abort) => abort.abort()],
+  ["the receiver starts over", async () => (await openCopy()).next()],
   ["the agent stops", () => (hosts.get("peer-1") as DiskTransfers)[Symbol.dispose]()],
-])("resumes an instance paused for a copy when %s", async (_why, trigger) => {
+])("resumes an instance paused for a copy when %s, and fails that copy", async (_why, trigger) => {
   submitTask(EXPORT_TASK, "peer-3", { uuid: UUID, from: "peer-1" });
-  const request = (transfer: string) =>
-    (handlers.get("peer-1") as Handler)(
-      "peer-3",
-      { kind: "instance", of: UUID, transfer, piece: 0 },
-      new AbortController().signal,
-    );
-  await expect(request("first")).resolves.toMatchObject({ last: false });
+  const abort = new AbortController();
+  const stream = await openCopy(abort);
+  await stream.next();
   expect(holds).toEqual([`${UUID} stands still`]);
-  await trigger(() => request("second"));
+  await trigger(abort);
   expect(holds).toContain("goes on");
+  await expect(buffer(stream)).rejects.toThrow(/aborted|sent again/);
+});
+
+test("sends empty chunks while an instance is slow to stop", async () => {
+  submitTask(EXPORT_TASK, "peer-3", { uuid: UUID, from: "peer-1" });
+  stopped = new Promise(() => {});
+  const offer = vi.spyOn(streams, "offer");
+  await openCopy();
+  const content = offer.mock.lastCall?.[1](signal) as AsyncGenerator<Buffer>;
+  const first = content.next();
+  await expect.poll(() => holds).toHaveLength(1);
+  await clock.advance(15_000);
+  expect((await first).value).toHaveLength(0);
+});
+
+test.each<[string, () => unknown, string]>([
+  ["a file changes while it is read", () => appendFile(path("peer-1", "disk-d"), "more"), "a file changed"],
+  [
+    "its receiver is no longer the destination",
+    () => log.must({ type: "instance.arrived", uuid: UUID, term: currentInstance().term }),
+    "the registry does not list the requesting host",
+  ],
+])("a transfer fails if %s", async (_why, change, message) => {
+  const response = await handlerOf("peer-1")("peer-2", { kind: "move", of: UUID, stream: true }, signal);
+  const stream = streams.read("peer-1", (response as { ticket: string }).ticket, { stallMs: 0, signal });
+  // The disk's data begins within these bytes, and is larger than what the pipe holds.
+  for (let bytes = 0; bytes < 100_000;) bytes += (await stream.next()).value.length;
+  await change();
+  await expect(buffer(stream)).rejects.toThrow(message);
 });

@@ -11,6 +11,7 @@ import type { BackupKind, BackupStore } from "#agent/lib/backup-store/store-inte
 import type { Wire } from "#agent/ports/mesh-transport.ts";
 import { StoredBackup } from "#shared/model/stored-backups.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 
 const KIND: BackupKind<StoredBackup> = { directory: "", manifest: StoredBackup };
 const [KEY, NEXT_KEY] = ["A", "B"].map((letter) => `AGE-SECRET-KEY-1${letter.repeat(58)}`) as [
@@ -80,15 +81,17 @@ test("a listing names a missing or truncated file", async () => {
   expect((await listed())?.problem).toBe("lacks its file data");
 });
 
-test("an older agent's listing cannot vouch for a backup, nor hide another host's verdict", async () => {
+test("a host without the key does not hide another host's verdict", async () => {
   const { files: _files, ...summary } = saved;
   const responses: Record<string, Wire> = {
-    new: { backups: [{ ...summary, authenticated: false }], hasFindings: true },
-    old: { backups: [{ ...summary, authenticated: true }] },
+    keyed: { backups: [{ ...summary, authenticated: false }] },
+    keyless: { backups: [summary] },
   };
   const request = async (peer: string) => responses[peer] ?? null;
-  const mesh = new MeshBackups(KIND, { transport: { self: "own", request, onRequest: () => undefined } });
+  const mesh = new MeshBackups(KIND, {
+    transport: { self: "own", request, streams: new FakeStreams(), onRequest: () => undefined },
+  });
   const verdictOf = async (...peers: string[]) =>
     (await mesh.survey(peers)).backups.map((one) => one.authenticated);
-  expect([await verdictOf("old"), await verdictOf("new", "old")]).toEqual([[undefined], [false]]);
+  expect([await verdictOf("keyless"), await verdictOf("keyed", "keyless")]).toEqual([[undefined], [false]]);
 });
