@@ -114,7 +114,12 @@ export const AREAS = {
   apis: () => files(["e2e/clients/*", "integration/programs/*", ...SDK_CONTRACTS]),
   dashboard: () => files(["e2e/dashboard/*"]),
   manual: () => files(["e2e/manual/*", "package/systemd/getting-started"]),
-  upgrades: () => files(["e2e/upgrade/*", "{integration/engines,package/systemd}/*upgrade*"]),
+  upgrades: () =>
+    files([
+      "e2e/upgrade/*",
+      "unit/agent/cluster/store/golden-copies",
+      "{integration/engines,package/systemd}/*upgrade*",
+    ]),
   package: () => files(["package/systemd/*"], [...VM_AND_CONTAINERS, "package/systemd/*upgrade*"]),
 };
 

@@ -69,7 +69,8 @@ const ALONE = [
   // and tests together, because it has its own session.
   "test/e2e/databases/sharding.test.ts",
   "test/e2e/databases/sharding-failover.test.ts",
-  // This test runs some fifty workloads, and fails if one of them loses its lease.
+  // These tests run some fifty workloads, and fail if one of them loses its lease.
+  "test/e2e/upgrade/golden-copies.test.ts",
   "test/e2e/upgrade/unchanged-objects.test.ts",
 ];
 /**

@@ -1,43 +1,38 @@
+import { readFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 
-import { isOlder } from "#shared/lib/compare-versions.ts";
-import { SUPPORTED_LEVEL, versionOfLevel } from "#shared/registry/rules-level.ts";
-import { recordsOf, collectionsAt, type TableName } from "#shared/registry/tables.ts";
-import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
-import { leaderOf, MAIN, MUSTER } from "#test/support/fleet/agent-processes.ts";
+import { COLLECTIONS, type TableName } from "#shared/registry/tables.ts";
+import { MUSTER, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { PREVIOUS_VERSION } from "#test/support/fleet/released-agent.ts";
 
-import { CLUSTER_OBJECTS } from "./objects/cluster-objects.ts";
-import { DATABASE_OBJECTS } from "./objects/database-objects.ts";
-import { EXPECTED_CHANGES } from "./objects/expected-changes.ts";
-import { GROUP_OBJECTS } from "./objects/group-objects.ts";
-import { INSTANCE_OBJECTS } from "./objects/instance-objects.ts";
-import { changesBetween, observeHosts, observeReports, readRegistry, type Facts } from "./objects/observe.ts";
+import { except, EXPLICIT_FIELDS, RAISE_CHANGES, RESTART_CHANGES } from "./objects/expected-changes.ts";
+import { changesBetween, type Facts } from "./objects/facts.ts";
+import { objectsOf, populate, runForAll, writeManifest, type History } from "./objects/object-tables.ts";
+import { observeHosts, observeReports, readSnapshot } from "./objects/observe.ts";
 import { LONG, OldCluster } from "./objects/old-cluster.ts";
-import type { StepName, TestObject } from "./objects/test-object.ts";
-import { expectAgreement, expectNoDivergence, untilLevel } from "./upgrade-helpers.ts";
+import { CHECKOUT } from "./objects/releases.ts";
+import { Writers } from "./objects/writers.ts";
+import { expectAgreement, expectNoDivergence, makeLeader } from "./upgrade-helpers.ts";
 
-// Tests that an upgrade changes nothing by itself. Each release builds a cluster with every kind of object that it
-// offers, also in odd states. A new kind of object, field or state gets an entry in one of the tables in objects/.
+// Tests that a rolling upgrade loses no write, restarts no workload, and changes nothing by itself. The cluster has every
+// kind of object, also in odd states. A new kind of object, field or state gets an entry in one of the tables in objects/.
 
-const TABLES = [INSTANCE_OBJECTS, GROUP_OBJECTS, DATABASE_OBJECTS, CLUSTER_OBJECTS];
-
-/** The registry's tables that may be empty. */
-const EMPTY_TABLES: readonly { table: TableName; until?: string }[] = [
-  // A manifest's job has stages only while it runs, and it blocks other manifests meanwhile.
-  { table: "jobStages" },
-  // These need a CA. test/e2e/instances/site-certificates.test.ts fills them.
-  { table: "acmeAccounts" },
-  { table: "siteCertificates" },
-  // An older group's history is stored with its next release.
-  { table: "releases", until: "0.5.0" },
-  // Only the Keystone API, which is off by default, issues login tokens in this release.
-  { table: "loginTokens", until: "0.2.0" },
+const CLUSTERS: readonly { name: string; history: History }[] = [
+  { name: `${PREVIOUS_VERSION} that came from 0.4.0`, history: ["0.4.0", PREVIOUS_VERSION] },
+  // This one tests the entries that no release has yet.
+  { name: "this version", history: [CHECKOUT] },
 ];
 
-/** One version for each rules level. The last is the checkout, which tests the entries that no release has yet. */
-const VERSIONS = Array.from({ length: SUPPORTED_LEVEL }, (_, at) => versionOfLevel(at + 1));
+/** The registry's tables that may be empty. */
+const EMPTY_TABLES: readonly TableName[] = [
+  // A manifest's job has stages only while it runs, and it blocks other manifests meanwhile.
+  "jobStages",
+  // These need a CA. test/e2e/instances/site-certificates.test.ts fills them.
+  "acmeAccounts",
+  "siteCertificates",
+];
 
 /**
  * How long nothing may happen after the level has risen. No event shows that a controller will not act, so this wait
@@ -47,29 +42,16 @@ const VERSIONS = Array.from({ length: SUPPORTED_LEVEL }, (_, at) => versionOfLev
 const QUIET_MS = 75_000;
 /** The old cluster has settled once it has not changed for this long. It takes 3 s to report a crash loop. */
 const SETTLED_MS = 4000;
+const TEST_MS = 1_800_000;
 
-const isWithin = (
-  version: string,
-  { since = version, until = version }: { since?: string; until?: string },
-) => !isOlder(version, since) && !isOlder(until, version);
+/** What the clients leave behind: their zones, and the remains of what they have deleted. */
+const CLIENTS_CHANGES = [
+  /^added (?:record (?:zones|jobs|configVersions|profiles during#\S+) |list \/api\/v1\/zone )/,
+  /^added directory host-\d\/databases\/during\.former/,
+];
 
-/** Runs one step of the objects, and names each whose step fails. The tables run concurrently, each in its order. */
-async function runForAll(cluster: OldCluster, objects: readonly TestObject[], step: StepName): Promise<void> {
-  const failures: string[] = [];
-  const runs = TABLES.map(async (table) => {
-    for (const { name, [step]: run } of table.filter((one) => objects.includes(one)))
-      await run?.(cluster).catch((error: unknown) => failures.push(`${name}: ${String(error)}`));
-  });
-  await Promise.all(runs);
-  expect(failures, step).toEqual([]);
-}
-
-function manifestOf(objects: readonly TestObject[]): object {
-  const manifest: Record<string, object> = {};
-  for (const [section, entries] of objects.flatMap((object) => Object.entries(object.manifest ?? {})))
-    manifest[section] = { ...manifest[section], ...entries };
-  return manifest;
-}
+/** A trial host kills its load balancer and its proxy when its agent stops. */
+const TRIAL_HOST_CHANGES = /^\w+ (?:process|port|directory) .*\bhost-5\b/;
 
 const observe = async (cluster: OldCluster): Promise<Facts> =>
   new Map([...(await observeHosts(cluster)), ...(await observeReports(cluster))]);
@@ -83,31 +65,25 @@ function observeSettled(cluster: OldCluster): Promise<Facts> {
   }, LONG);
 }
 
-async function emptyTablesOf(cluster: OldCluster): Promise<string[]> {
-  const registry = await readRegistry(cluster);
-  const names = collectionsAt(cluster.level).map(({ name }) => name);
-  const excused = EMPTY_TABLES.filter((one) => isWithin(cluster.version, one)).map(({ table }) => table);
-  return names.filter((name) => !excused.includes(name) && recordsOf(registry, name).size === 0);
+async function emptyTablesOf({ hosts }: OldCluster): Promise<string[]> {
+  const stored = JSON.parse(await readSnapshot(hosts[0])) as Record<string, unknown[] | undefined>;
+  const names = COLLECTIONS.map(({ name }) => name);
+  return names.filter((name) => !EMPTY_TABLES.includes(name) && stored[name]?.length === 0);
 }
 
-/** Replaces the agents as the manual says: one at a time, and the leader last. */
-async function upgrade({ hosts }: OldCluster): Promise<void> {
-  const leader = await leaderOf(hosts);
-  for (const host of [...hosts.filter((one) => one !== leader), leader]) {
-    await host.stop();
-    const logged = host.output.length;
-    host.main = MAIN;
-    await host.start();
-    // The package's installation waits for this too.
-    await host.until("is ready", async () => host.output.slice(logged).includes("agent is ready"));
-    await untilClusterHealthy(host, hosts.length);
-  }
-  await untilLevel(hosts, SUPPORTED_LEVEL);
+interface Change {
+  readonly action: string;
+  readonly fields?: readonly { field: string; to: unknown }[];
 }
 
-/** Returns the changes that applying a file would make, by default as the release's CLI shows them. */
-async function planOf(cluster: OldCluster, fileAndFlags: string, cli?: string): Promise<unknown> {
-  return JSON.parse(await cluster.muster(`apply --dry-run --json -f ${fileAndFlags}`, cli)).changes;
+/** Returns the changes that applying a file would make, except those that only reset what the raise made explicit. */
+async function planOf(cluster: OldCluster, fileAndFlags: string, cli: string): Promise<Change[]> {
+  const { changes } = JSON.parse(await cluster.muster(`apply --dry-run --json -f ${fileAndFlags}`, { cli }));
+  const isReset = ({ action, fields = [] }: Change) =>
+    action === "change" &&
+    fields.length > 0 &&
+    fields.every(({ field, to }) => to === null && EXPLICIT_FIELDS.includes(field));
+  return (changes as Change[]).filter((change) => !isReset(change));
 }
 
 /** Returns the plan that each old file must have after the upgrade, by the arguments of `apply -f`. */
@@ -118,45 +94,72 @@ async function expectedPlans(cluster: OldCluster, applied: string): Promise<[str
     [exported, []],
     [`${exported} --prune`, []],
     // The applied file lacks the objects that commands have created.
-    [`${applied} --prune`, await planOf(cluster, `${applied} --prune`)],
+    [`${applied} --prune`, await planOf(cluster, `${applied} --prune`, cluster.cli)],
   ];
 }
 
-describe.each(VERSIONS)("a cluster of %s with every kind of object", (version) => {
-  const offered = TABLES.flat().filter((object) => isWithin(version, object));
+/** Creates a database and releases a group, checks both, and deletes them again. */
+async function useCli(cluster: OldCluster, cli: string, host: AgentProcess): Promise<void> {
+  const muster = (line: string) => cluster.muster(line, { cli, host });
+  await muster("databases create during --durability safe --replicas 2 --memory 64M");
+  const { promise, nodes } = JSON.parse(await muster("databases show during --json"));
+  expect([promise, nodes.length]).toEqual(["safe", 2]);
+  await muster("databases delete during --force");
+
+  const migrations = await cluster.writeFile("migrations", "");
+  const before_release = ["/bin/sh", "-c", `echo migrated >>${migrations}`];
+  const during = { image: "idle", size: 1, memory: "128M", before_release, update: { min_healthy_s: 0 } };
+  await muster(
+    `apply -f ${await cluster.writeFile("during.json", JSON.stringify({ scaling_groups: { during } }))}`,
+  );
+  expect(await readFile(migrations, "utf8")).toBe("migrated\n");
+  await muster("scaling-groups delete during --force");
+}
+
+describe.each(CLUSTERS)("a cluster of $name with every kind of object", ({ history }) => {
+  const offered = objectsOf(history);
   const objects = offered.filter(({ skipReason }) => !skipReason);
-  const hasManifest = objects.some(({ manifest }) => manifest !== undefined);
-  const isExpected = (line: string): boolean =>
-    EXPECTED_CHANGES.some((change) => isWithin(version, change) && change.pattern.test(line));
 
   for (const { name, skipReason } of offered) if (skipReason) test.skip(`includes ${name}: ${skipReason}`);
 
-  test("is not changed by an upgrade", async () => {
-    const cluster = await OldCluster.prepare(version);
+  test("is upgraded under writes, and is not changed by that", { timeout: TEST_MS }, async () => {
+    const cluster = await OldCluster.prepare(history[0]);
     onTestFinished(() => cluster[Symbol.asyncDispose]());
-    await cluster.start(objects);
-    await runForAll(cluster, objects, "prepare");
-    const applied = await cluster.writeFile("applied.json", JSON.stringify(manifestOf(objects)));
-    if (hasManifest) await cluster.muster(`apply -f ${applied}`);
-    await runForAll(cluster, objects, "create");
-    await runForAll(cluster, objects, "finish");
+    await populate(cluster, history, objects);
+    const { hosts, cli: oldCli } = cluster;
     const before = await observeSettled(cluster);
     expect.soft(await emptyTablesOf(cluster), "registry tables without an object").toEqual([]);
-    const plans = hasManifest ? await expectedPlans(cluster, applied) : [];
+    const plans = await expectedPlans(cluster, await writeManifest(cluster, objects));
 
-    await upgrade(cluster);
+    await using writers = await Writers.start(cluster);
+    await writers.untilMore();
+    await cluster.upgrade(CHECKOUT, async (upgraded) => {
+      await writers.untilMore();
+      const newest = upgraded.at(-1) as AgentProcess;
+      const [old, ...otherOld] = hosts.filter((host) => !upgraded.includes(host));
+      // First an upgraded agent serves the CLI under the old leader, and then the last old agent under a new leader.
+      if (upgraded.length === 2) await useCli(cluster, oldCli, newest);
+      if (old !== undefined && otherOld.length === 0) {
+        await makeLeader(newest);
+        await useCli(cluster, oldCli, old);
+      }
+    });
     const quiet = sleep(QUIET_MS);
+    await useCli(cluster, oldCli, hosts[0]);
+    await writers.untilMore();
+    await writers.expectNoLostWrites();
     for (const [line, plan] of plans)
-      for (const cli of [undefined, MUSTER])
-        expect.soft(await planOf(cluster, line, cli), line).toEqual(plan);
+      for (const cli of [oldCli, MUSTER]) expect.soft(await planOf(cluster, line, cli), line).toEqual(plan);
     await quiet;
     const changes = changesBetween(before, await observe(cluster));
-    expect.soft(changes.filter((line) => !isExpected(line))).toEqual([]);
+    expect
+      .soft(except(changes, ...RAISE_CHANGES, ...RESTART_CHANGES, ...CLIENTS_CHANGES, TRIAL_HOST_CHANGES))
+      .toEqual([]);
 
     await runForAll(cluster, objects, "check");
-    await expectAgreement(cluster.hosts);
-    expectNoDivergence(cluster.hosts);
-    await Promise.all(cluster.hosts.map((host) => host.stop("SIGKILL")));
+    await expectAgreement(hosts);
+    expectNoDivergence(hosts);
+    await Promise.all(hosts.map((host) => host.stop("SIGKILL")));
     await runForAll(cluster, objects, "checkWithoutAgents");
   });
 });

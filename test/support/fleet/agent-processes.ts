@@ -277,7 +277,12 @@ interface FleetOptions {
   readonly env?: Readonly<Record<string, string>>;
   /** Command prefix that launches the agents on a network the test cannot reach. */
   readonly launcher?: readonly string[];
+  /** The first of each agent's three ports. Defaults to a free one. */
+  readonly apiPort?: number;
 }
+
+/** Lies outside the ranges that `freePorts` and the agents allocate. */
+const FIXED_API_PORT = 14_990;
 
 /** Waits until the job named in a response has succeeded. */
 export async function untilJobSucceeds(
@@ -319,11 +324,20 @@ export class TestFleet implements AsyncDisposable {
     );
   }
 
+  /** Creates a fleet whose directory and addresses are the same in every run, for data that names them. */
+  static async createFixed(number: number, options: FleetOptions = {}): Promise<TestFleet> {
+    const net = await LoopbackSubnet.reserveFixed(number);
+    const root = `/tmp/muster-fixed-${number}`;
+    await rm(root, { recursive: true, force: true });
+    await mkdir(root, { mode: 0o700 });
+    return new TestFleet(root, net, { ...options, apiPort: FIXED_API_PORT });
+  }
+
   async add(env: Record<string, string> = {}): Promise<AgentProcess> {
     const number = this.#next;
     this.#next += 1;
     const address = this.net.address(number);
-    const port = await freePorts(address, 3);
+    const port = this.#options.apiPort ?? (await freePorts(address, 3));
     const agent = new AgentProcess({
       ...this.#options,
       name: `host-${number}`,

@@ -25,6 +25,14 @@ export class LoopbackSubnet implements Disposable {
     }
   }
 
+  /** Reserves `127.1.NUMBER`, which `reserve` never returns. */
+  static async reserveFixed(number: number): Promise<LoopbackSubnet> {
+    const prefix = `127.1.${number}`;
+    const owner = await listenAt(`${prefix}.${LOCK_ENDPOINT.host}`);
+    if (owner === null) throw new Error(`another test uses the subnet ${prefix}`);
+    return new LoopbackSubnet(prefix, owner);
+  }
+
   /** Returns the subnet's address for a host number from 1 to 254. */
   address(host: number): string {
     return `${this.#prefix}.${host}`;

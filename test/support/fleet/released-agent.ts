@@ -4,10 +4,20 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { brotliDecompressSync } from "node:zlib";
 
-/** Released versions that users upgrade from. */
-export type ReleasedVersion = "0.1.0" | "0.2.0" | "0.3.0" | "0.4.0" | "0.5.0" | "0.6.0";
+/** The commit of each release, from which `Bundle.ofCommit` builds it. */
+export const RELEASE_COMMITS = {
+  "0.1.0": "847f2822",
+  "0.2.0": "20a21057",
+  "0.3.0": "663d9656",
+  "0.4.0": "e1a27949",
+  "0.5.0": "97e6f39b",
+  "0.6.0": "82a79290",
+} as const;
 
-/** An earlier release of the agent, unpacked into a temporary directory for rolling upgrade tests. */
+/** The release whose agents run beside this version during a rolling upgrade. */
+export const PREVIOUS_VERSION = "0.6.0";
+
+/** The previous release of the agent, unpacked into a temporary directory for rolling upgrade tests. */
 export class ReleasedAgent implements AsyncDisposable {
   readonly dir: string;
 
@@ -15,8 +25,7 @@ export class ReleasedAgent implements AsyncDisposable {
     this.dir = dir;
   }
 
-  /** Unpacks a release. Defaults to the oldest, which differs most from the current version. */
-  static async unpack(version: ReleasedVersion = "0.1.0"): Promise<ReleasedAgent> {
+  static async unpack(version: typeof PREVIOUS_VERSION = PREVIOUS_VERSION): Promise<ReleasedAgent> {
     const packed = new URL(`../../package/released/agent-${version}.json.br`, import.meta.url);
     const dir = await mkdtemp(join(tmpdir(), "muster-released-"));
     const text = brotliDecompressSync(await readFile(packed)).toString("utf8");

@@ -93,7 +93,6 @@ export const CLUSTER_OBJECTS: readonly TestObject[] = [
     },
   },
   {
-    // Only the packaged service runs such images: see test/package/systemd/.
     name: "images in the registry, one of them with a file and an older version",
     since: "0.4.0",
     manifest: { images: { idle: { command: ["/bin/sleep", "infinity"] } } },
@@ -113,11 +112,27 @@ export const CLUSTER_OBJECTS: readonly TestObject[] = [
     },
   },
   {
+    name: "a removed image whose files the hosts still keep",
+    since: "0.5.0",
+    async create(cluster) {
+      await cluster.muster(
+        `images add retired --file ${await cluster.writeFile("retired", "#!/bin/sh\n# retired\n")}`,
+      );
+      await cluster.muster("images remove retired");
+    },
+  },
+  {
+    // Without systemd, only a trial host runs such images. It kills its workloads when it stops, so it gets none.
+    name: "a host that runs the registry's images",
+    since: "0.5.0",
+    finish: (cluster) => cluster.join({ MUSTER_TRIAL: "on" }),
+  },
+  {
     name: "a drained host that keeps its workloads",
     since: "0.2.0",
     async finish(cluster) {
       const { name } = cluster.hosts[3];
-      await cluster.muster(`instances create stays --system program --memory 128M --on ${name}`);
+      await cluster.muster(`instances create stays --image program --memory 128M --on ${name}`);
       await cluster.runJob("PUT", `/2/nodes/${name}/role?force=1`, "drained");
     },
   },

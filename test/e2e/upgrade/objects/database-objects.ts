@@ -2,51 +2,50 @@ import { join } from "node:path";
 
 import { expect, vi } from "vitest";
 
-import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { RedisClient, TarantoolClient } from "#test/integration/engines/database-clients.ts";
+import type { BackupList } from "#shared/contract/databases.ts";
 import type { Kind } from "#test/support/database-hosts.ts";
 import type { AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 
+import { connectTo, connectToProxy, type DatabaseClient } from "./database-client.ts";
 import { LONG, type OldCluster } from "./old-cluster.ts";
 import type { TestObject } from "./test-object.ts";
 
-type Login = typeof APPLICATION;
+/** The key that each database has. */
+const [KEY, VALUE] = ["key", "kept"];
 
-/** Writes a key, or reads it back. */
-async function useKey(
-  use: "write" | "read",
-  engine: string | null,
-  address: string,
-  login: Login,
-): Promise<void> {
-  await using client = engine === "redis" ? new RedisClient(login) : await TarantoolClient.start(login);
-  await vi.waitFor(async () => {
-    if (use === "write") await client.write(address, "key", "kept");
-    else expect(await client.read(address, "key")).toBe("kept");
-  }, LONG);
+async function writeKey(connecting: Promise<DatabaseClient>, value = VALUE): Promise<void> {
+  await using client = await connecting;
+  await vi.waitFor(() => client.write(KEY, value), LONG);
 }
 
-/** A database that the cluster places. It has a key, and takes writes at its proxy port after the upgrade. */
-function managed(name: string, ...commands: readonly string[]): Pick<TestObject, "create" | "check"> {
-  const useProxy = async (cluster: OldCluster, use: "write" | "read") => {
-    const { engine, port, user, password }: DatabaseAccess = await cluster.request(
-      "GET",
-      `/muster/v1/databases/sets/${name}`,
-    );
-    await useKey(use, engine, `${cluster.hosts[0].address}:${port}`, {
-      name: user ?? "",
-      password: password ?? "",
-    });
+async function expectKey(connecting: Promise<DatabaseClient>): Promise<void> {
+  await using client = await connecting;
+  await vi.waitFor(async () => expect(await client.read(KEY)).toBe(VALUE), LONG);
+}
+
+type Steps = Pick<TestObject, "create" | "check" | "checkData" | "restore">;
+
+/** A database that the cluster places. It has a key and a backup, and takes writes at its proxy port. */
+function managed(name: string, ...commands: readonly string[]): Steps {
+  const check = async (cluster: OldCluster) => {
+    await expectKey(connectToProxy(cluster, name));
+    await writeKey(connectToProxy(cluster, name));
   };
   return {
     async create(cluster) {
       for (const command of commands) await cluster.muster(`databases ${command}`);
-      await useProxy(cluster, "write");
+      await writeKey(connectToProxy(cluster, name));
+      await cluster.muster(`databases backup ${name}`);
     },
-    async check(cluster) {
-      await useProxy(cluster, "read");
-      await useProxy(cluster, "write");
+    check,
+    checkData: check,
+    async restore(cluster) {
+      const { backups }: BackupList = JSON.parse(await cluster.muster("databases backups --json"));
+      const { id } = backups.findLast(({ node }) => node === name) ?? expect.fail("no backup is listed");
+      await writeKey(connectToProxy(cluster, name), "changed");
+      await cluster.muster(`databases restore ${name} ${id} --force`);
+      await expectKey(connectToProxy(cluster, name));
     },
   };
 }
@@ -100,8 +99,9 @@ class Declared {
     await cluster.request("POST", "/api/v1/replicaset", { replicaset });
   }
 
-  useKey(cluster: OldCluster, use: "write" | "read"): Promise<void> {
-    return useKey(use, this.#engine, this.#nodeOn(cluster.hosts[0]).listen, APPLICATION);
+  connect(cluster: OldCluster): Promise<DatabaseClient> {
+    const addresses = cluster.hosts.slice(0, this.#hostCount).map((host) => this.#nodeOn(host).listen);
+    return connectTo(this.#engine, addresses, APPLICATION);
   }
 
   #nodeOn({ name, address }: AgentProcess): { name: string; listen: string } {
@@ -110,15 +110,16 @@ class Declared {
 }
 
 /** A replica set that is assembled by hand, and has a key. */
-function assembled(database: Declared): Pick<TestObject, "hostSettings" | "create" | "check"> {
+function assembled(database: Declared): Pick<TestObject, "hostSettings"> & Steps {
   return {
     hostSettings: (host, cluster) => database.hostSettings(host, cluster),
     async create(cluster) {
       await database.stageSet(cluster);
       await cluster.request("POST", "/api/v1/version");
-      await database.useKey(cluster, "write");
+      await writeKey(database.connect(cluster));
     },
-    check: (cluster) => database.useKey(cluster, "read"),
+    check: (cluster) => expectKey(database.connect(cluster)),
+    checkData: (cluster) => expectKey(database.connect(cluster)),
   };
 }
 
@@ -134,14 +135,14 @@ export const DATABASE_OBJECTS: readonly TestObject[] = [
     ...managed("cache", "create cache --memory 64M --port 10001", "change cache --read-port 10002"),
   },
   {
-    name: "a safe Redis with a backup",
+    name: "a safe Redis",
     since: "0.3.0",
-    ...managed("ledger", "create ledger --promise safe --port 10003", "backup ledger"),
+    ...managed("ledger", "create ledger --durability safe --port 10003"),
   },
   {
     name: "a safe Tarantool",
     since: "0.3.0",
-    ...managed("orders", "create orders --engine tarantool --promise safe --memory 64M --port 10004"),
+    ...managed("orders", "create orders --engine tarantool --durability safe --memory 64M --port 10004"),
   },
   {
     name: "a single Redis from the manifest",
@@ -150,6 +151,11 @@ export const DATABASE_OBJECTS: readonly TestObject[] = [
       databases: { shop: { replicas: 1, memory: "64M", options: { "maxmemory-policy": "allkeys-lru" } } },
     },
     ...managed("shop"),
+  },
+  {
+    name: "a PostgreSQL",
+    since: "0.6.0",
+    ...managed("books", "create books --engine postgres --replicas 2 --memory 256M --disk 1G --port 10005"),
   },
   { name: "a declared Redis", since: "0.2.0", ...assembled(new Declared("sessions", "redis", 7000, 2)) },
   { name: "a declared Tarantool", since: "0.2.0", ...assembled(new Declared("items", "tarantool", 7001, 2)) },

@@ -43,7 +43,7 @@ function instancesOf(cluster: OldCluster, group: string): Promise<[string, strin
 /** Creates a native group of two, and returns the names of its instances. */
 async function createGroup(cluster: OldCluster, name: string, ...flags: string[]): Promise<[string, string]> {
   await cluster.muster(
-    ["elastic create", name, "--system program --size 2 --memory 128M", ...flags].join(" "),
+    ["scaling-groups create", name, "--image program --size 2 --memory 128M", ...flags].join(" "),
   );
   return instancesOf(cluster, name);
 }
@@ -275,6 +275,7 @@ export const GROUP_OBJECTS: readonly TestObject[] = [
     },
     create: untilSiteResponds,
     check: untilSiteResponds,
+    checkData: untilSiteResponds,
   },
   {
     name: "a group that leaves finished and unhealthy instances alone",

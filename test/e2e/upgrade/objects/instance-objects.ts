@@ -1,4 +1,4 @@
-import { mkdir } from "node:fs/promises";
+import { mkdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import { expect } from "vitest";
@@ -6,19 +6,13 @@ import { expect } from "vitest";
 import { CONTAINER_SKIP_REASON, makeRootArchive } from "#test/support/instances/container-image.ts";
 import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
 
-import { LONG, type OldCluster } from "./old-cluster.ts";
-import { exitWith, latestStart, programImage, startCrashLoop, untilExited } from "./program.ts";
+import type { OldCluster } from "./old-cluster.ts";
+import { exitWith, latestStart, programImage, startCrashLoop, untilExited, untilStatus } from "./program.ts";
 import type { TestObject } from "./test-object.ts";
 
 async function createProgram(cluster: OldCluster, name: string, ...flags: string[]): Promise<void> {
-  await cluster.muster(["instances create", name, "--system program --memory 128M", ...flags].join(" "));
+  await cluster.muster(["instances create", name, "--image program --memory 128M", ...flags].join(" "));
   await latestStart(cluster, name);
-}
-
-async function untilStatus(cluster: OldCluster, name: string, status: string): Promise<void> {
-  await expect
-    .poll(async () => (await cluster.request("GET", `/2/instances/${name}`)).status, LONG)
-    .toBe(status);
 }
 
 async function makeDirectory(parent: string): Promise<string> {
@@ -31,8 +25,9 @@ export const INSTANCE_OBJECTS: readonly TestObject[] = [
   {
     name: "a running program",
     since: "0.2.0",
-    hostSettings: ({ address }, cluster) => ({ MUSTER_SYSTEMS: [programImage(cluster, address)] }),
+    hostSettings: ({ address }, cluster) => ({ MUSTER_IMAGES: [programImage(cluster, address)] }),
     create: (cluster) => createProgram(cluster, "running", "--param mode=live --tag front"),
+    checkData: (cluster) => untilStatus(cluster, "running", "running"),
     checkWithoutAgents: (cluster) => untilExited(cluster, "running"),
   },
   {
@@ -77,8 +72,7 @@ export const INSTANCE_OBJECTS: readonly TestObject[] = [
   {
     name: "a program that has never started",
     since: "0.2.0",
-    create: (cluster) =>
-      cluster.muster("instances create unstarted --system program --memory 128M --stopped"),
+    create: (cluster) => cluster.muster("instances create unstarted --image program --memory 128M --stopped"),
   },
   {
     name: "a running and a stopped program from the manifest",
@@ -96,6 +90,10 @@ export const INSTANCE_OBJECTS: readonly TestObject[] = [
     prepare: (cluster) => cluster.request("PUT", "/muster/v1/secrets/key", { secret: "first" }),
     manifest: { instances: { "with-secret": { image: "program", env: { OSP_KEY: { secret: "key" } } } } },
     create: (cluster) => cluster.request("PUT", "/muster/v1/secrets/key", { secret: "second" }),
+    async checkData(cluster) {
+      const { pid } = await latestStart(cluster, "with-secret");
+      expect(await readFile(`/proc/${pid}/environ`, "utf8")).toContain("OSP_KEY=second");
+    },
   },
   {
     name: "the retained files of a reinstalled program",
@@ -113,15 +111,16 @@ export const INSTANCE_OBJECTS: readonly TestObject[] = [
     name: "a running and a stopped container",
     since: "0.3.0",
     skipReason: CONTAINER_SKIP_REASON,
+    isLarge: true,
     async hostSettings({ dir }) {
       const image = makeRootArchive(await makeDirectory(dir));
       // The last argument shows which cluster the container's process belongs to.
       const command = ["sh", "-c", "trap exit TERM; sleep 100000 & wait", image];
-      return { MUSTER_SYSTEMS: [{ name: "box", image, command }] };
+      return { MUSTER_IMAGES: [{ name: "box", image, command }] };
     },
     async create(cluster) {
       for (const name of ["box", "box-stopped"]) {
-        await cluster.muster(`instances create ${name} --system box --memory 128M --disk 1G`);
+        await cluster.muster(`instances create ${name} --image box --memory 128M --disk 1G`);
         await untilStatus(cluster, name, "running");
       }
       await cluster.muster("instances stop box-stopped");
@@ -131,11 +130,12 @@ export const INSTANCE_OBJECTS: readonly TestObject[] = [
     name: "a running VM with a disk replica, and a stopped VM",
     since: "0.3.0",
     skipReason: VM_SKIP_REASON,
+    isLarge: true,
     hostSettings: async ({ dir }) => ({
-      MUSTER_SYSTEMS: [{ name: "guest", ...(await makeGuest(await makeDirectory(dir))) }],
+      MUSTER_IMAGES: [{ name: "guest", ...(await makeGuest(await makeDirectory(dir))) }],
     }),
     async create(cluster) {
-      const flags = "--system guest --memory 128M --disk 1G";
+      const flags = "--image guest --memory 128M --disk 1G";
       await cluster.muster("instances allow drbd");
       await cluster.muster(`instances create vm-stopped ${flags} --stopped`);
       await cluster.muster(`instances create vm ${flags} --disk-template drbd`);

@@ -4,16 +4,12 @@ import { glob, open, readdir, readFile, readlink, stat } from "node:fs/promises"
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import { decodeState } from "#shared/registry/snapshot-codec.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { COLLECTIONS, recordsOf } from "#shared/registry/tables.ts";
+import type { AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
+import { factsOfSnapshot, snapshotIn, type Facts, type Item } from "./facts.ts";
 import type { OldCluster } from "./old-cluster.ts";
 import { CRASH_FILE, readStarts } from "./program.ts";
 
-/** What is true of a cluster, as a map from a subject such as `port tcp 127.0.0.1:80` to its value. */
-export type Facts = ReadonlyMap<string, string>;
 type Fact = readonly [subject: string, value: string];
 
 /** Matches the processes of workloads. The others are an agent's helpers, which each version may replace. */
@@ -86,23 +82,20 @@ async function listFiles({ root }: OldCluster): Promise<Fact[]> {
   return facts;
 }
 
-type Item = Readonly<Record<string, unknown>>;
-
-/** Returns the registry, as its backup has it. */
-export async function readRegistry({ hosts }: OldCluster): Promise<RegistryState> {
-  const { text } = await hosts[0].get("/muster/v1/backup");
-  return decodeState(text.slice(text.indexOf("\n") + 1));
+/** Returns the snapshot of a host's registry. */
+export async function readSnapshot(host: AgentProcess): Promise<string> {
+  return snapshotIn((await host.get("/muster/v1/backup")).text);
 }
 
-/** The API's lists: the first rules level, the path, the key of the list in the response, and the compared fields. */
+/** The API's lists: the path, the key of the list in the response, and the compared fields. */
 const LISTS = [
-  [1, "/muster/v1/members", "members", ["name", "uid"]],
-  [1, "/api/v1/zone", "data", ["name", "id"]],
-  [2, "/2/nodes?bulk=1", null, ["name", "drained", "offline", "pinst_cnt"]],
-  [2, "/2/instances?bulk=1", null, ["name", "uuid", "pnode", "admin_state", "disk.sizes", "nic.ips"]],
-  [2, "/clustering/v1/clusters", "clusters", ["name", "desired_capacity", "max_size", "nodes", "policies"]],
-  [2, "/clustering/v1/nodes", "nodes", ["name", "physical_id"]],
-  [2, "/clustering/v1/receivers", "receivers", ["name", "channel"]],
+  ["/muster/v1/members", "members", ["name", "uid"]],
+  ["/api/v1/zone", "data", ["name", "id"]],
+  ["/2/nodes?bulk=1", null, ["name", "drained", "offline", "pinst_cnt"]],
+  ["/2/instances?bulk=1", null, ["name", "uuid", "pnode", "admin_state", "disk.sizes", "nic.ips"]],
+  ["/clustering/v1/clusters", "clusters", ["name", "desired_capacity", "max_size", "nodes", "policies"]],
+  ["/clustering/v1/nodes", "nodes", ["name", "physical_id"]],
+  ["/clustering/v1/receivers", "receivers", ["name", "channel"]],
 ] as const;
 
 /**
@@ -115,34 +108,12 @@ const VOLATILE =
 /** Returns what the agents report: the API's lists, and every field of every record in the registry. */
 export async function observeReports(cluster: OldCluster): Promise<Facts> {
   const facts = new Map<string, string>();
-  for (const [, path, key, [name, ...fields]] of LISTS.filter(([level]) => level <= cluster.level)) {
+  for (const [path, key, [name, ...fields]] of LISTS) {
     const response = await cluster.request("GET", path);
     for (const item of (key === null ? response : response[key]) as Item[])
       for (const field of fields)
         facts.set(`list ${path} ${String(item[name])} ${field}`, JSON.stringify(item[field]));
   }
-  const registry = await readRegistry(cluster);
-  const addRecord = (subject: string, record: Item): void => {
-    for (const [field, value] of Object.entries(record))
-      if (field === "desiredState") addRecord(`${subject} ${field}`, value as Item);
-      else facts.set(`record ${subject} ${field}`, canonicalJson(value));
-  };
-  addRecord("cluster", registry.cluster ?? {});
-  for (const { name, table } of COLLECTIONS)
-    for (const record of recordsOf(registry, name).values())
-      addRecord(
-        `${name} ${(record["name"] as string | undefined) ?? ""}#${String(record[table.key])}`,
-        record,
-      );
-  return new Map([...facts].filter(([subject]) => !VOLATILE.test(subject)));
-}
-
-/** Returns a line for each difference: `added SUBJECT: …`, `removed SUBJECT: …` or `changed SUBJECT: … to …`. */
-export function changesBetween(before: Facts, after: Facts): string[] {
-  return [...new Set([...before.keys(), ...after.keys()])].flatMap((subject) => {
-    const [was, is] = [before.get(subject), after.get(subject)];
-    if (was === is) return [];
-    if (was === undefined) return `added ${subject}: ${is}`;
-    return is === undefined ? `removed ${subject}: ${was}` : `changed ${subject}: ${was} to ${is}`;
-  });
+  const records = factsOfSnapshot(await readSnapshot(cluster.hosts[0]));
+  return new Map([...facts, ...records].filter(([subject]) => !VOLATILE.test(subject)));
 }

@@ -48,6 +48,11 @@ export function latestStart(cluster: OldCluster, instance: string): Promise<Star
   }, LONG);
 }
 
+export async function untilStatus(cluster: OldCluster, instance: string, status: string): Promise<void> {
+  const statusOf = async () => (await cluster.request("GET", `/2/instances/${instance}`)).status;
+  await expect.poll(statusOf, { ...LONG, message: instance }).toBe(status);
+}
+
 export async function isRunning(cluster: OldCluster, instance: string): Promise<boolean> {
   const { pid } = await latestStart(cluster, instance);
   return (await readFile(`/proc/${pid}/cmdline`, "utf8").catch(() => "")) !== "";
