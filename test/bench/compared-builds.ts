@@ -1,5 +1,5 @@
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
-import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
+import { RELEASE_COMMITS } from "#test/support/fleet/released-agent.ts";
 
 export interface ComparisonOptions {
   readonly runs: number;
@@ -15,10 +15,10 @@ export interface ComparisonOptions {
 export async function comparedBuilds(
   stack: AsyncDisposableStack,
   commits: readonly string[],
-): Promise<ReadonlyMap<string, Bundle | ReleasedAgent>> {
-  const builds = new Map<string, Bundle | ReleasedAgent>([
+): Promise<ReadonlyMap<string, Bundle>> {
+  const builds = new Map<string, Bundle>([
     ["muster", stack.use(await Bundle.make())],
-    ["muster 0.1.0", stack.use(await ReleasedAgent.unpack("0.1.0"))],
+    ["muster 0.1.0", stack.use(await Bundle.ofCommit(RELEASE_COMMITS["0.1.0"]))],
   ]);
   for (const commit of commits) builds.set(`muster ${commit}`, stack.use(await Bundle.ofCommit(commit)));
   return builds;

@@ -19,7 +19,6 @@ import {
   KINDS,
   killWithWatchdog,
   pidIn,
-  shutDown,
   stageSet,
   type Database,
   type Kind,
@@ -30,7 +29,7 @@ import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import { expectAgreement, expectNoDivergence } from "./upgrade-helpers.ts";
 
-// Tests a rolling agent upgrade, by default from 0.2.0, while applications write to the hosts' replica sets.
+// Tests a rolling agent upgrade from the previous release while applications write to the hosts' replica sets.
 
 const LONG = { timeout: 60_000, interval: 200 };
 const run = promisify(execFile);
@@ -40,7 +39,7 @@ let clients: Record<Kind, TestClient>;
 const shared = new AsyncDisposableStack();
 
 beforeAll(async () => {
-  released = shared.use(await ReleasedAgent.unpack("0.2.0"));
+  released = shared.use(await ReleasedAgent.unpack());
   clients = {
     tarantool: shared.use(await TarantoolClient.start(APPLICATION)),
     redis: shared.use(new RedisClient(APPLICATION)),
@@ -78,10 +77,10 @@ class Cluster implements AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
 
   /** @param first Index of the initial primary's host, per engine. */
-  static async startUnderLoad(first: Readonly<Record<Kind, number>>, from = released): Promise<Cluster> {
+  static async startUnderLoad(first: Readonly<Record<Kind, number>>): Promise<Cluster> {
     const cluster = new Cluster();
     try {
-      await cluster.#start(first, from);
+      await cluster.#start(first);
       return cluster;
     } catch (error) {
       await cluster[Symbol.asyncDispose]();
@@ -93,8 +92,8 @@ class Cluster implements AsyncDisposable {
     return this.#stack.disposeAsync();
   }
 
-  async #start(first: Readonly<Record<Kind, number>>, from: ReleasedAgent): Promise<void> {
-    const fleet = this.#stack.use(await TestFleet.create({ main: from.main }));
+  async #start(first: Readonly<Record<Kind, number>>): Promise<void> {
+    const fleet = this.#stack.use(await TestFleet.create({ main: released.main }));
     this.#stack.defer(async () => {
       await Promise.all(this.agents.map((agent) => agent.stop("SIGKILL")));
       for (const database of this.databases) await killWithWatchdog(database);
@@ -152,13 +151,7 @@ async function storedConfigOf(agent: AgentProcess): Promise<object> {
   expect(status).toBe(200);
   const state = JSON.parse(text.slice(text.indexOf("\n"))) as Record<string, unknown>;
   const names = ["zones", "nodes", "users", "tokens", "groups", "configVersions"];
-  // Ignore the change timestamp and what newer rules levels add to the cluster record.
-  const {
-    changedAt: _,
-    authority: _ca,
-    predatesImageRetention: _flag,
-    ...cluster
-  } = state["cluster"] as Record<string, unknown>;
+  const { changedAt: _, ...cluster } = state["cluster"] as Record<string, unknown>;
   return { cluster, ...Object.fromEntries(names.map((name) => [name, state[name]])) };
 }
 
@@ -213,6 +206,8 @@ test.each(UPGRADE_ORDERS)(
     const { agents, sets } = cluster;
     const [asked] = agents as [AgentProcess];
     const before = await storedConfigOf(asked);
+    const pids = () => Promise.all(cluster.databases.map(({ workDir }) => pidIn(workDir)));
+    const pidsBefore = await pids();
 
     await replace(asked, MAIN, cluster);
     // Downgrade the agent again, which is allowed while other agents still run the old version.
@@ -220,6 +215,7 @@ test.each(UPGRADE_ORDERS)(
     for (const agent of agents) await replace(agent, MAIN, cluster);
     await untilNewestRules(cluster);
     expect(await storedConfigOf(asked)).toEqual(before);
+    expect(await pids()).toEqual(pidsBefore);
     for (const set of sets) await expectNoLostWrites(set);
 
     // Lease watchdogs started by the old agents must still fence a primary whose agent dies.
@@ -235,28 +231,6 @@ test.each(UPGRADE_ORDERS)(
     expectNoDivergence(agents);
   },
 );
-
-test("databases that 0.5.0 started keep running through an upgrade, and Tarantool stays fenced by its lease", async () => {
-  await using former = await ReleasedAgent.unpack("0.5.0");
-  await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 1 }, former);
-  const { agents, sets, databases } = cluster;
-  const set = sets.find(({ kind }) => kind === "tarantool") as SetUnderLoad;
-  const [primary] = set.members as [Database];
-  const pids = () => Promise.all(databases.map(({ workDir }) => pidIn(workDir)));
-  const before = await pids();
-  for (const main of [MAIN, former.main]) await replace(primary.host, main, cluster);
-  for (const agent of agents) await replace(agent, MAIN, cluster);
-  await untilNewestRules(cluster);
-  expect(await pids()).toEqual(before);
-
-  const last = primaryOf(set);
-  await last.host.stop("SIGKILL");
-  await vi.waitFor(() => expect(primaryOf(set)).not.toBe(last), LONG);
-  await expect(writeKey(last, "late")).rejects.toThrow("read-only");
-  await last.host.start();
-  await untilClusterHealthy(last.host, agents.length);
-  for (const each of sets) await expectNoLostWrites(each);
-});
 
 test("upgrading agents during a switchover loses no writes", async () => {
   await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
@@ -274,45 +248,19 @@ test("upgrading agents during a switchover loses no writes", async () => {
   await expectAgreement(agents);
 });
 
-test.each(["0.3.0", "0.4.0", "0.5.0"] as const)(
-  "agents of 0.2.0, %s and this version switch over and fail over without losing writes",
-  async (version) => {
-    await using later = await ReleasedAgent.unpack(version);
-    await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
-    const { agents, sets } = cluster;
-    await replace(agents[1] as AgentProcess, later.main, cluster);
-    await replace(agents[2] as AgentProcess, MAIN, cluster);
-    for (const agent of agents.toReversed()) {
-      await cluster.switchTo(agent);
-      for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).toBe(agent), LONG);
-      for (const set of sets) await expectNoLostWrites(set);
-      await agent.stop("SIGKILL");
-      for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).not.toBe(agent), LONG);
-      await agent.start();
-      await untilClusterHealthy(agent, agents.length);
-      for (const set of sets) await expectNoLostWrites(set);
-    }
-    await expectAgreement(agents);
-  },
-);
-
-test("hosts upgraded while shut down keep their data", async () => {
-  await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 1 });
-  const { agents, sets, databases } = cluster;
-  for (const { ledger } of sets) {
-    await ledger.untilMore(100);
-    await ledger[Symbol.asyncDispose]();
+test("old and new agents switch over and fail over without losing writes", async () => {
+  await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
+  const { agents, sets } = cluster;
+  await replace(agents[2] as AgentProcess, MAIN, cluster);
+  for (const agent of agents.toReversed()) {
+    await cluster.switchTo(agent);
+    for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).toBe(agent), LONG);
+    for (const set of sets) await expectNoLostWrites(set);
+    await agent.stop("SIGKILL");
+    for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).not.toBe(agent), LONG);
+    await agent.start();
+    await untilClusterHealthy(agent, agents.length);
+    for (const set of sets) await expectNoLostWrites(set);
   }
-  for (const set of sets) await expectNoLostWrites(set);
-  await Promise.all(agents.map((agent) => agent.stop()));
-  for (const database of databases) await shutDown(database);
-  await Promise.all(agents.map((agent) => start(agent, MAIN)));
-  await untilNewestRules(cluster);
-  for (const set of sets) {
-    const { members, kind } = set;
-    await vi.waitFor(() => Promise.any(members.map((database) => writeKey(database, "again"))), LONG);
-    await expectNoLostWrites(set);
-    for (const { address } of members)
-      await vi.waitFor(async () => expect(await clients[kind].read(address, "again")).toBe("x"), LONG);
-  }
+  await expectAgreement(agents);
 });

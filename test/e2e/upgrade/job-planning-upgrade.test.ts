@@ -1,18 +1,13 @@
 import { expect, test } from "vitest";
 
-import { levelOfVersion, SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import {
-  formCluster,
-  MAIN,
-  TestFleet,
-  untilVoters,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { PREVIOUS_LEVEL, SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+import { MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
 import { expectAgreement, expectNoDivergence, makeLeader, untilLevel } from "./upgrade-helpers.ts";
 
-// Tests that a cluster mixing several agent versions plans and runs jobs throughout a rolling upgrade.
+// Tests that a cluster of old and new agents plans and runs jobs throughout a rolling upgrade.
 
 const IMAGES = JSON.stringify([{ name: "nothing", kind: "fake" }]);
 const PROFILE = { type: "muster.instance", version: "1.0", properties: { system: "nothing", memory: 16 } };
@@ -51,59 +46,29 @@ async function expectOrders(agents: readonly AgentProcess[], round: string): Pro
   );
 }
 
-test("agents of each version execute orders submitted through any other version", async () => {
-  await using oldest = await ReleasedAgent.unpack("0.1.0");
-  await using older = await ReleasedAgent.unpack("0.2.0");
-  await using releases = new AsyncDisposableStack();
-  await using fleet = await TestFleet.create({ main: oldest.main });
-  const agents = await Promise.all([1, 2, 3].map(() => fleet.add()));
+test("old and new agents execute the orders that either has accepted or planned", async () => {
+  await using released = await ReleasedAgent.unpack();
+  await using fleet = await TestFleet.create({ main: released.main, env: { MUSTER_IMAGES: IMAGES } });
+  const agents = await fleet.startCluster(3);
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
-  const replace = async (agent: AgentProcess, main: string): Promise<void> => {
+  const upgrade = async (agent: AgentProcess): Promise<void> => {
     expect(await agent.stop()).toBe(0);
-    agent.main = main;
-    // Set `MUSTER_SYSTEMS` only on upgrade, because 0.1.0 rejects unknown settings.
-    agent.env["MUSTER_SYSTEMS"] = IMAGES;
+    agent.main = MAIN;
     await agent.start();
+    await untilClusterHealthy(agent, agents.length);
   };
-  await Promise.all(agents.map((agent) => agent.start()));
-  await formCluster(agents);
+  await untilLevel(agents, PREVIOUS_LEVEL);
 
-  await replace(second, older.main);
-  await replace(third, MAIN);
-  // Retry, because the restarted agent may not have discovered its peers yet.
-  await third.until("names who is too old", async () => {
-    const { status, text } = await requestInstance(third, "early");
-    expect(status, text).toBe(503);
-    return text.includes(first.name);
-  });
-
-  await replace(first, older.main);
-  await untilLevel(agents, 2);
+  await upgrade(third);
   const created = await third.post("/clustering/v1/profiles", { profile: { name: "p", spec: PROFILE } });
   expect(created.status, created.text).toBe(201);
   for (const leader of [second, third]) {
     await makeLeader(leader);
     await expectOrders(agents, `led-by-${leader.name}`);
   }
-  await third.until("says that the other agent cannot tell what an instance uses", async () =>
-    (await third.get("/muster/v1/instances/usage")).text.includes(
-      "the agent on the instance's host is too old",
-    ),
-  );
-  await replace(first, MAIN);
-  await untilVoters(agents, agents.length);
-  // Two agents per round, because hosts with two CPUs have room for only 24 instances.
-  await expectOrders([first, second], "with-one-of-0-2");
-  for (const version of ["0.4.0", "0.5.0"] as const) {
-    const later = releases.use(await ReleasedAgent.unpack(version));
-    await replace(second, later.main);
-    await untilLevel(agents, levelOfVersion(version));
-    await makeLeader(second);
-    await expectOrders([first], `led-at-level-${levelOfVersion(version)}`);
-  }
-  await replace(second, MAIN);
+  for (const agent of [first, second]) await upgrade(agent);
   await untilLevel(agents, SUPPORTED_LEVEL);
-  await expectOrders([second, third], "with-none");
+  await expectOrders(agents, "upgraded");
 
   await expectAgreement(agents);
   expectNoDivergence(agents);

@@ -10,12 +10,7 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { pidIn } from "#test/support/database-hosts.ts";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
-import {
-  TestFleet,
-  untilJobSucceeds,
-  untilSupportedLevel,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { TestFleet, untilJobSucceeds, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 // Tests what the clients of a proxy port see while its host's agent is upgraded, or returns with outdated routes.
 
@@ -23,8 +18,7 @@ const LONG = { timeout: 60_000, interval: 100 };
 
 async function createDatabase(fleet: TestFleet) {
   const agents = (await fleet.startCluster(3)) as [AgentProcess, AgentProcess, AgentProcess];
-  await untilSupportedLevel(...agents);
-  const database = { name: "shop", engine: "redis", copies: 3, memory_mb: 64, durability: "safe" };
+  const database = { name: "shop", engine: "redis", replicas: 3, memory_mb: 64, durability: "safe" };
   await untilJobSucceeds(agents[0], await agents[0].post("/muster/v1/databases", database));
   const accessAt = async (agent: AgentProcess) =>
     (await agent.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;

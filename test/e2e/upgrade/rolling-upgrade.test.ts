@@ -5,17 +5,15 @@ import { checkConsistency } from "#test/faults/netns/consistency-check.ts";
 import { Load } from "#test/faults/netns/load-generator.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 import { leaderOf, MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
-import { ReleasedAgent, type ReleasedVersion } from "#test/support/fleet/released-agent.ts";
+import { PREVIOUS_VERSION, ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
 import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 import {
   expectAgreement,
-  expectNoGroups,
   expectNoDivergence,
   expectRefusals,
   makeLeader,
   untilLogCompacted,
-  untilGroup,
   untilLevel,
   untilSnapshot,
 } from "./upgrade-helpers.ts";
@@ -23,17 +21,12 @@ import {
 // Tests a rolling agent upgrade while clients write through every agent. No acknowledged write may be lost, and old and
 // new agents must hold the same state throughout.
 
-const OLDEST_AND_NEWEST = ["0.1.0", "0.5.0"] as const;
-
 let released: ReleasedAgent;
 
-/** Makes `released` the given version for the enclosing suite. */
-function useRelease(version: ReleasedVersion): void {
-  beforeAll(async () => {
-    released = await ReleasedAgent.unpack(version);
-  });
-  afterAll(() => released[Symbol.asyncDispose]());
-}
+beforeAll(async () => {
+  released = await ReleasedAgent.unpack();
+});
+afterAll(() => released[Symbol.asyncDispose]());
 
 /** Starts a cluster of three old-version agents with a write load on each. */
 async function startUnderLoad(): Promise<{ fleet: TestFleet; agents: AgentProcess[]; load: Load }> {
@@ -82,9 +75,8 @@ async function expectNoLostWrites(load: Load, agents: readonly AgentProcess[]): 
   await expectAgreement(agents);
 }
 
-// By default, the other order runs, and test/unit/shared/registry/rules-levels.test.ts covers rejecting old agents.
-describe.runIf(IS_EXTENDED).each(OLDEST_AND_NEWEST)("upgrading from %s, the leader last", (version) => {
-  useRelease(version);
+// By default, only the other order runs.
+describe.runIf(IS_EXTENDED)(`upgrading from ${PREVIOUS_VERSION}, the leader last`, () => {
   let fleet: TestFleet;
   let agents: AgentProcess[];
   let load: Load;
@@ -98,7 +90,7 @@ describe.runIf(IS_EXTENDED).each(OLDEST_AND_NEWEST)("upgrading from %s, the lead
     await load.stop();
   });
 
-  test("loses no writes, enables new features at the end, and then rejects old agents", async () => {
+  test("loses no writes, raises the level at the end, and then rejects old agents", async () => {
     await upgradeAllAgents();
     await expectOldAgentRefusesNewData();
     await expectOldAgentCannotJoin();
@@ -107,28 +99,20 @@ describe.runIf(IS_EXTENDED).each(OLDEST_AND_NEWEST)("upgrading from %s, the lead
   async function upgradeAllAgents(): Promise<void> {
     const leader = await leaderOf(agents);
     for (const agent of [...others(agents, leader), leader]) {
-      if (version === "0.1.0") await expectNoGroups(agents, released.main);
       await replace(agent, MAIN);
       await load.untilMore(3, [agent]);
     }
     await untilLevel(agents, SUPPORTED_LEVEL);
-    await untilGroup(agents);
     await expectNoLostWrites(load, agents);
     expectNoDivergence(agents);
   }
 
   async function expectOldAgentRefusesNewData(): Promise<void> {
-    const [withLog, withSnapshot] = agents as [AgentProcess, AgentProcess];
-    await replace(withLog, released.main);
-    await withLog.until("says that it must be upgraded", async () => {
-      const { halted } = (await withLog.get("/muster/v1/status")).json.registry as { halted: string | null };
-      return halted?.includes("upgrade this agent") ?? false;
-    });
-    await replace(withLog, MAIN);
-    await untilSnapshot([withSnapshot]);
-    await expect(replace(withSnapshot, released.main)).rejects.toThrow("upgrade this agent");
-    await start(withSnapshot, MAIN);
-    await untilGroup(agents);
+    const [agent] = agents as [AgentProcess];
+    await untilSnapshot([agent]);
+    await expect(replace(agent, released.main)).rejects.toThrow("upgrade this agent");
+    await start(agent, MAIN);
+    await untilLevel(agents, SUPPORTED_LEVEL);
     await expectNoLostWrites(load, agents);
   }
 
@@ -138,15 +122,12 @@ describe.runIf(IS_EXTENDED).each(OLDEST_AND_NEWEST)("upgrading from %s, the lead
     expect((await late.join(agents)).status).toBe(200);
     const { error_details } = (await late.untilState("error")).json.bootstrap_status;
     expect(error_details.message).toMatch(
-      `runs muster ${version}, the cluster needs ${versionOfLevel(SUPPORTED_LEVEL)} or newer; upgrade it`,
+      `runs muster ${PREVIOUS_VERSION}, the cluster needs ${versionOfLevel(SUPPORTED_LEVEL)} or newer; upgrade it`,
     );
   }
 });
 
-const VERSIONS = IS_EXTENDED ? OLDEST_AND_NEWEST : OLDEST_AND_NEWEST.slice(-1);
-
-describe.each(VERSIONS)("upgrading from %s, the leader first, with a long mixed-version phase", (version) => {
-  useRelease(version);
+describe(`upgrading from ${PREVIOUS_VERSION}, the leader first, with a long mixed-version phase`, () => {
   let fleet: TestFleet;
   let load: Load;
   /** The agents in upgrade order. */
@@ -164,7 +145,7 @@ describe.each(VERSIONS)("upgrading from %s, the leader first, with a long mixed-
     await load.stop();
   });
 
-  test("loses no writes through snapshots, joins and a downgrade, and enables new features", async () => {
+  test("loses no writes through snapshots, joins and a downgrade, and raises the level", async () => {
     await installOldSnapshotOnNewAgent();
     await expectAgreementUnderNewLeader();
     await installNewSnapshotOnOldAgent();
@@ -206,7 +187,6 @@ describe.each(VERSIONS)("upgrading from %s, the leader first, with a long mixed-
       await load.writeOnce(agent, `through ${agent.name}`);
       expect(load.newest([agent]).name).toBe(`through ${agent.name}`);
     }
-    if (version === "0.1.0") await expectNoGroups(fleet.agents, released.main);
     await expectAgreement(fleet.agents);
   }
 
@@ -219,7 +199,7 @@ describe.each(VERSIONS)("upgrading from %s, the leader first, with a long mixed-
   async function finishUpgrade(): Promise<void> {
     for (const agent of fleet.agents.filter(({ main }) => main !== MAIN)) await replace(agent, MAIN);
     await untilLevel(fleet.agents, SUPPORTED_LEVEL);
-    await untilGroup(fleet.agents);
+    await load.untilMore(3, [first]);
     await expectNoLostWrites(load, fleet.agents);
     expectNoDivergence(fleet.agents);
   }

@@ -106,39 +106,6 @@ export function expectNoDivergence(agents: readonly AgentProcess[]): void {
   expect(lines.filter((line) => DIVERGENCE_PATTERN.test(line))).toEqual([]);
 }
 
-/** Asserts that upgraded agents refuse to create a node group, listing the agents too old to support it. */
-export async function expectNoGroups(agents: readonly AgentProcess[], old: string): Promise<void> {
-  const names = agents.filter(({ main }) => main === old).map(({ name }) => name);
-  for (const agent of agents.filter(({ main }) => main !== old)) {
-    // Retry, because a just-upgraded agent may not have reported its version yet.
-    await agent.until(`names ${names.join()}`, async () => {
-      const { status, text, json } = await agent.post("/muster/v1/groups", { name: "too early" });
-      expect(status, text).toBe(503);
-      const { code, facts } = json.error as { code: string; facts: { members?: string[] } };
-      return code === "upgrade_required" && facts.members?.toSorted().join() === names.toSorted().join();
-    });
-  }
-}
-
-/** Creates a node group, which old agents do not support, once allowed. Waits until all agents have it. */
-export async function untilGroup(agents: readonly AgentProcess[]): Promise<void> {
-  const [first] = agents as [AgentProcess];
-  await first.until("has made a node group", async () => {
-    return [201, 409].includes(
-      (await first.post("/muster/v1/groups", { name: "spare", tags: ["hall-2"] })).status,
-    );
-  });
-  for (const agent of agents) {
-    await agent.until("has the node group", async () => {
-      const groups = ((await agent.get("/muster/v1/groups")).json?.groups ?? []) as {
-        name: string;
-        tags: string[];
-      }[];
-      return groups.some(({ name, tags }) => name === "spare" && tags.join() === "hall-2");
-    });
-  }
-}
-
 interface StateDigest {
   readonly name: string;
   readonly index: number;

@@ -7,7 +7,7 @@ import { brotliCompressSync, constants } from "node:zlib";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
 
 // `npm run released -- COMMIT`: builds the agent of a commit with that commit's bundler and saves it as one compressed
-// file in this directory, for upgrade tests (test/support/fleet/released-agent.ts). The platform-specific LevelDB addon
+// file in this directory, for upgrade tests (test/support/fleet/released-agent.ts). Only the previous release is kept. The platform-specific LevelDB addon
 // and the trial cluster's example are omitted.
 
 async function pack(commit: string): Promise<string> {
