@@ -171,7 +171,7 @@ export class Draft {
       let { deployer } = this.options;
       for (const command of step.commands) {
         // The leader submits the later stages, so their commands are checked here.
-        const unsupported = checkRulesLevel(state, command as Command, this.#planning.at);
+        const unsupported = checkRulesLevel(state, command, this.#planning.at);
         if (unsupported !== null) return unsupported;
         state.index += 1;
         const entry = { index: state.index, at: this.#planning.at, by: this.options.by };

@@ -4,7 +4,7 @@ import { Type } from "typebox";
 // and the host reports those that a process is missing. A new one needs a row here, and one in pending-defaults.ts.
 
 /** The defaults that a process gets only at its start, with the words that users see. */
-export const START_DEFAULTS = {
+const START_DEFAULTS = {
   private_ports: "private ports",
   memory_limit: "an enforced memory limit",
 } as const;

@@ -58,7 +58,7 @@ async function accessOf(agent: AgentProcess, name: string): Promise<DatabaseAcce
   return (await agent.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
 }
 
-function electionsOf({ history = [] }: DatabaseAccess): ReadonlySet<number> {
+function electionsOf({ history }: DatabaseAccess): ReadonlySet<number> {
   return new Set(history.filter(({ event }) => event === "elected").map(({ at_ms }) => at_ms));
 }
 

@@ -1,13 +1,10 @@
 import { join } from "node:path";
 
-import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
-import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { AUTH, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
-import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 export const KINDS = ["tarantool", "redis"] as const;
 export type Kind = (typeof KINDS)[number];
@@ -73,13 +70,6 @@ const watchdogDirectory = ({ host }: Database): string => join(host.dir, "watchd
 export async function killWithWatchdog(database: Database): Promise<void> {
   await killProcessIn(watchdogDirectory(database));
   await killDatabase(database);
-}
-
-/** Stops a database and its lease watchdog gracefully, so that the database can save its data. */
-export async function shutDown(database: Database): Promise<void> {
-  await using supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
-  for (const directory of [watchdogDirectory(database), database.workDir])
-    await supervisor.end(directory, { timeoutMs: 30_000 });
 }
 
 /** Waits until the cluster has detected the databases and returns their uuids in the same order. */

@@ -84,7 +84,7 @@ function Resources({
   readonly group: ScalingGroupDetail;
   readonly metrics: GroupMetrics;
 }) {
-  const { id, size, vcpus = 0, memory_mb: memoryMb = 0 } = group;
+  const { id, size, vcpus, memory_mb: memoryMb } = group;
   const { at_ms: atMs } = metrics;
   // No memory means that no instance has been measured, as in the first seconds of a release.
   const memory = metrics.memory_bytes.map((used) => used || null);

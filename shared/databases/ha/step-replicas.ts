@@ -49,11 +49,11 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
   const retained = tenure.dataPath?.isPending === true ? (record.synced ?? []) : [];
   const nodes = among.filter((node) => isInSync(node) || retained.includes(node));
   const readiness = readinessOf(now, record, tenure, nodes);
-  const formerQuorum = formerQuorumOf(now, record, tenure, readiness?.quorum);
+  const formerQuorum = formerQuorumOf(now, record, tenure, readiness.quorum);
   for (const node of among) {
     const isSettled =
       (caughtUpMs[node] ?? -Infinity) >= askedMs(node) &&
-      readiness?.ready.includes(node) !== false &&
+      readiness.ready.includes(node) &&
       formerQuorum === undefined;
     if (state.reportMs - askedMs(node) > (isSettled ? POLL_MS : 0)) start({ type: "queryPeer", node, own });
   }

@@ -1,4 +1,4 @@
-import { Https } from "#shared/model/https.ts";
+import type { Https } from "#shared/model/https.ts";
 import { whySiteIsTaken } from "#shared/registry/queries/sites.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { refuse, type Refused } from "./result-types.ts";

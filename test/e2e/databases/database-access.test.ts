@@ -61,7 +61,7 @@ const urlOf = (scheme: string, login: string, port: number | null, at = own): st
 const typed = (script: string) => runShellOn(own, script);
 
 async function passwordOf(database: string, login: string): Promise<string> {
-  const { logins = [] } = await cli.databases("show", database);
+  const { logins } = await cli.databases("show", database);
   return logins.find(({ name }) => name === login)?.password ?? "";
 }
 
@@ -210,11 +210,14 @@ test("a safe database with TLS and further logins survives the loss of its prima
   await cli.runJson("databases", "logins", "add", "vault", "ops", "--role", "admin");
   await cli.runJson("databases", "logins", "add", "vault", "report", "--role", "read-only");
   // The new replica gets the logins and a certificate too.
-  const {
-    port,
-    nodes,
-    logins = [],
-  } = await cli.databases("change", "vault", "--replicas", "3", "--read-port", "15100");
+  const { port, nodes, logins } = await cli.databases(
+    "change",
+    "vault",
+    "--replicas",
+    "3",
+    "--read-port",
+    "15100",
+  );
   const [ops = "", report = ""] = logins.slice(1).map(({ name, password }) => `${name}:${password}`);
   const lost = agents.find(({ name }) => name === nodes[0]?.host) as AgentProcess;
   const at = agents.find((one) => one !== lost) as AgentProcess;

@@ -7,7 +7,7 @@ import type { ConfigVersion } from "#shared/registry/records/database-config.ts"
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { rehashAll, scrubRecords, stateHash } from "#shared/registry/state-hash.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
-import { RegistryLog } from "#test/support/registry-log.ts";
+import type { RegistryLog } from "#test/support/registry-log.ts";
 import { stagedConfiguration } from "#shared/registry/queries/staged-configuration.ts";
 
 /** Applies `count` replica sets one by one, in an order that differs from that of their keys. */
