@@ -28,7 +28,7 @@ import {
   secretLocation,
 } from "./database-node-login-encryption.ts";
 
-// The leader generates the login key once no host runs 0.1.0, and activates it when every live voter has it on disk.
+// The leader generates the login key, and activates it when every live voter has it on disk.
 // Joining hosts fetch it from a member. When a host leaves or is removed, the cluster rotates the key and re-encrypts
 // all logins. Logins that predate the first key are encrypted when it is activated, and each member purges the
 // plaintext from its store; remnants in the file system or SSD cannot be erased. A login's user name and approximate

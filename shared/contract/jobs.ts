@@ -76,7 +76,7 @@ export const Job = Type.Object({
   /** Objects that the job locks; empty once it has finished. */
   locks: Type.Array(Type.Object({ object: Type.String(), shared: Type.Boolean() })),
   reason: Type.Array(Type.Object({ source: Type.String(), text: Type.String(), at_ms: Type.Integer() })),
-  /** The job's phases and their timings. Absent for jobs submitted before rules level 3. */
+  /** The job's phases and their timings. Absent for jobs that 0.2.0 stored. */
   times: Type.Optional(Type.Array(JobPhase)),
   /** The instances whose output may explain the job's failure, and the number of a group's failed release. Since 0.6.0. */
   failed_instances: Type.Optional(

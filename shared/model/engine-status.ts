@@ -120,7 +120,7 @@ const CommonReport = Type.Object({
   promise: Type.Optional(Type.Literal("safe")),
   /** Set while this node's host grants the primary a failsafe lease. */
   agreed: Type.Optional(Type.Literal(true)),
-  /** The host grants no more failsafe leases to the primaries before this term. Absent before rules level 5. */
+  /** The host grants no more failsafe leases to the primaries before this term. */
   refusesBelow: Type.Optional(Type.Integer({ minimum: 0 })),
   /** Absent if the database has no buckets and does not run vshard. */
   sharding: Type.Optional(ShardingReport),

@@ -116,7 +116,7 @@ function roleRequest(host: Host, role: Role) {
   return nativeRequest("PUT /hosts/:name/role", { name: pathName(host), body: { role } });
 }
 
-/** A drain has no report if it was canceled, or ran below rules level 5. */
+/** A drain has no report if it was canceled. */
 async function waitForDrain(target: Target, id: number): Promise<DrainReport> {
   const job = await followJob(target, id);
   const report = validOrNull(DrainReport, job.operations[0]?.result);

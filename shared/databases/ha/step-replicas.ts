@@ -64,12 +64,12 @@ export function announceReplicas(now: Step, record: Primary, tenure: Tenure, own
   if (
     !needsStart &&
     formerQuorum === record.formerQuorum &&
-    summaryOf({ synced: nodes, among, ...(readiness && { readiness }) }) === summaryOf(record)
+    summaryOf({ synced: nodes, among, readiness }) === summaryOf(record)
   )
     return;
   const details = {
     ...(needsStart && { began: own.position }),
-    ...(readiness && { readiness }),
+    readiness,
     ...(formerQuorum !== undefined && { former_quorum: formerQuorum }),
   };
   const command = { type: "master.synced", replicaset, term, nodes, among, ...details } as const;

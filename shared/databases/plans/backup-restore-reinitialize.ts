@@ -49,7 +49,7 @@ export const RestoreSpec = Type.Object({
   from: Peer,
   /** Whether the manifest must be authentic when it is fetched. */
   authenticated: Type.Optional(Type.Boolean()),
-  /** An RDB file to restore instead. `backup` is then its name for messages. Needs rules level 4. */
+  /** An RDB file to restore instead. `backup` is then its name for messages. */
   dump: Type.Optional(DumpLocation),
   /** How far to replay the log that follows the backup of a continuous archive. Absent: not at all. */
   log: Type.Optional(LogTarget),

@@ -188,4 +188,13 @@ describe("a backup", () => {
     cli.api.unresponsiveBackupPeers.add("peer-2");
     expect(await cli.muster("databases backups")).toMatch(/^no backups on the reachable hosts[^]*tnt1.*tnt2/);
   });
+
+  test("cannot be restored by viewers, or from what does not exist", async () => {
+    const path = "/muster/v1/databases/db/restore";
+    expect((await cli.api.asViewer("POST", path, { backup: "new" })).status).toBe(403);
+    expect((await cli.api.call("POST", path, { backup: "none" })).status).toBe(404);
+    expect((await cli.api.call("POST", "/muster/v1/databases/x/restore", { backup: "new" })).status).toBe(
+      404,
+    );
+  });
 });

@@ -62,6 +62,34 @@ test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked",
   ]);
 });
 
+test("jobs include step timings", async () => {
+  await submit(
+    "INSTANCE_CREATE",
+    { do: "commands", commands: [{ type: "zone.create", name: "a" }] },
+    PENDING_HOST_STEP,
+  );
+  const one = (await send("GET", "jobs/1")).json<Job>();
+  expect(Value.Check(Job, one)).toBe(true);
+  const open = { began_at_ms: one.received_at_ms, ended_at_ms: null, waited_ms: 0, ran_ms: 0, error: null };
+  expect(one.times).toEqual([
+    {
+      ...open,
+      kind: "commands",
+      operation: 0,
+      text: "change the registry (zone.create)",
+      ended_at_ms: one.received_at_ms,
+      host: null,
+    },
+    {
+      ...open,
+      kind: "hosts",
+      operation: 0,
+      text: "make",
+      host: api.registry.state.members.get(SELF_PEER)?.name,
+    },
+  ]);
+});
+
 test("a read with the index of the last change waits for the next one", async () => {
   await submit("INSTANCE_CREATE", PENDING_HOST_STEP);
   const { index } = (await send("GET", "jobs/1")).json<Job>();

@@ -325,6 +325,44 @@ describe("policies", () => {
     expect(healed?.physical_id).not.toBe(victim?.physical_id);
   });
 
+  test("a load balancing policy adds running nodes and removes them before they stop", async () => {
+    const { id } = await create({ desired_capacity: 2 });
+    const properties = { vip: { protocol_port: 8080 } };
+    const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
+    const policy = { name: "lb", spec };
+    const made = await api.requestOk<{ policy: { id: string } }>("POST", "/v1/policies", { policy });
+    expect(await runAction({ policy_attach: { policy_id: "lb" } })).toMatchObject({
+      status: "FAILED",
+      status_reason: expect.stringContaining("install haproxy"),
+    });
+    api.balancer = "10.9.8.7";
+    await api.settle();
+    expect(await runAction({ policy_attach: { policy_id: "lb" } })).toMatchObject({ status: "SUCCEEDED" });
+    expect(await cluster()).toMatchObject({
+      data: { loadbalancers: { [made.policy.id]: { vip_address: "10.9.8.7" } } },
+    });
+    const members = async () => {
+      const { nodes: all } = (await api.request("GET", "/v1/nodes")).json<{ nodes: { data: object }[] }>();
+      return all.filter(({ data }) => "lb_member" in data);
+    };
+    expect(await members()).toHaveLength(2);
+
+    await api.request("POST", "/v1/clusters/c1/actions", { scale_in: {} });
+    expect(await members()).toHaveLength(1);
+    expect([...api.registry.state.instances.values()].map(({ wanted: desired }) => desired)).toEqual([
+      "up",
+      "up",
+    ]);
+    await api.settle();
+    expect([await members(), await nodes()]).toMatchObject([[{ cluster_id: id }], [{ cluster_id: id }]]);
+
+    await api.requestOk("POST", "/v1/clusters", { cluster: { name: "c2", profile_id: "p1" } });
+    expect(await runAction({ policy_attach: { policy_id: "lb" } }, "c2")).toMatchObject({
+      status: "FAILED",
+      status_reason: expect.stringContaining("Port 8080 is already used by scaling group c1"),
+    });
+  });
+
   test("placement policies apply region caps and reject unknown zones", async () => {
     const [region, zone] = [[{ name: "RegionOne", cap: 2 }], [{ name: "Narnia" }]];
     const spec = (type: string, properties: object) => ({

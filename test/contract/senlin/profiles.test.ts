@@ -107,3 +107,13 @@ test("a Heat stack profile is accepted, but its nodes fail", async () => {
   const message = "Cannot update a cluster to a different profile type, operation aborted.";
   expect(changed.json()).toMatchObject({ error: { code: 400, message } });
 });
+
+test("user_data is limited to 64 KiB", async () => {
+  const make = (name: string, length: number) =>
+    createProfile(name, "os.nova.server", { image: "i", flavor: "m1.nano", user_data: "x".repeat(length) });
+  expect((await make("long", 65_536)).statusCode).toBe(201);
+  expect(await createNode("n2", "long")).toMatchObject({ status: "ACTIVE" });
+  const refused = await make("longer", 65_537);
+  expect(refused.statusCode).toBe(400);
+  expect(refused.payload).toContain("Parameter 'user_data' must be at most 65536 characters");
+});

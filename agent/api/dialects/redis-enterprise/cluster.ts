@@ -97,10 +97,7 @@ function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): Comm
     ...(rack_aware === undefined ? {} : { rack_aware }),
     ...(mtls_trusted_ca === undefined ? {} : { trusted_ca: mtls_trusted_ca }),
     ...(dns_suffixes === undefined ? {} : { dns_suffixes: dns_suffixes.map(toDnsSuffix) }),
-    // Omit an unchanged value, so that echoing a GET works even if older agents lack the setting.
-    ...(password_min_length === undefined || password_min_length === passwordMinLengthOf(cluster)
-      ? {}
-      : { password_min_length }),
+    ...(password_min_length === undefined ? {} : { password_min_length }),
   };
 }
 

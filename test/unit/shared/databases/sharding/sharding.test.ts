@@ -199,3 +199,13 @@ test.each(["shard", "none"] as const)(
       expect(losses.some(({ text }) => /^Shard other .*buckets/.test(text))).toBe(sharding === "shard");
   },
 );
+
+test("a login that vshard cannot parse is refused, without being revealed, if muster cannot create another", () => {
+  const log = twoSets();
+  log.must({ type: "node.update", uuid: "a", user: "app:hu@sh" });
+  log.must({ type: "config.apply" });
+  for (const peer of log.state.members.keys()) log.must({ type: "member.update", peer, engines: [] });
+  const configure = () => shardingOf(log.state, "b", inClearText);
+  expect(configure).toThrow(/the user of the node a/);
+  expect(configure).not.toThrow(/hu@sh/);
+});
