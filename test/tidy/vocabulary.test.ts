@@ -65,6 +65,8 @@ const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
   [/^agent\/telemetry\/metrics\//, /./],
   // The terms of Ganeti, Sentinel and the orchestrator.
   [/ganeti|orchestrator\/response-views|\/discovery\//, /master|trouble/i],
+  // The removed names of flags and commands, which the CLI refuses by naming their replacements.
+  [/^agent\/cli\/command\/old-names/, /./],
   // HAProxy's name for its supervising process.
   [/haproxy\/replies/, /master/],
   // A CPU model name, and a method of a bundled library.

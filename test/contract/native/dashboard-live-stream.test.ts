@@ -188,7 +188,7 @@ describe("a watched path", () => {
       [VIEWER, 403],
     ] as const) {
       const { watch, next } = await open(headers);
-      const urls = [LOG, "/2/instances?bulk=1", "/2/instances/nobody"];
+      const urls = [LOG, "/api/v1/sharding/status", "/muster/v1/instances/nobody"];
       const statuses = [];
       for (const [at, url] of urls.entries()) {
         await watch(urls.slice(0, at + 1));

@@ -18,6 +18,7 @@ import { readSnapshot } from "./objects/observe.ts";
 import { LONG, OldCluster } from "./objects/old-cluster.ts";
 import { CHECKOUT } from "./objects/releases.ts";
 import { expectAgreement, expectNoDivergence, untilLevel } from "./upgrade-helpers.ts";
+import { GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 
 // Runs this version's agents on the data that each release stored, and restores that release's backups.
 
@@ -44,12 +45,12 @@ async function unpackCluster(copy: GoldenCopy): Promise<OldCluster> {
 async function changesOn(host: AgentProcess, { root }: OldCluster): Promise<string[]> {
   const snapshot = snapshotIn(await readFile(join(root, "registry.backup"), "utf8"));
   const changes = changesBetween(factsOfSnapshot(snapshot), factsOfSnapshot(await readSnapshot(host)));
-  const { elasticNodes = [], instances = [] } = JSON.parse(snapshot) as {
-    elasticNodes?: { instance: string }[];
+  const { [GROUP_NODES_TOPIC]: nodes = [], instances = [] } = JSON.parse(snapshot) as {
+    [GROUP_NODES_TOPIC]?: { instance: string }[];
     instances?: { uuid: string; disks: unknown[] }[];
   };
   const replaceable = instances
-    .filter(({ uuid, disks }) => disks.length === 0 && elasticNodes.some(({ instance }) => instance === uuid))
+    .filter(({ uuid, disks }) => disks.length === 0 && nodes.some(({ instance }) => instance === uuid))
     .map(({ uuid }) => new RegExp(`^\\w+ record instances \\S*#${uuid} `));
   return except(
     changes,

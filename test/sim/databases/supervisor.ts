@@ -21,7 +21,7 @@ export class SimulatedSupervisor {
     this.#startAfter(0);
   }
 
-  isLegacyUnisolated(): boolean {
+  awaitsIsolation(): boolean {
     return false;
   }
 

@@ -16,6 +16,7 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
       "npm ci && npm test",
       "npm ci && npm run package",
       "node packaging/freeze-rules.ts COMMIT",
+      "npm run golden",
       "npm run check",
       "npm run types",
       "npm run test:all",

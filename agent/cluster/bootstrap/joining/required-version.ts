@@ -2,7 +2,7 @@ import { AttemptFailed } from "#agent/cluster/bootstrap/attempt/failure.ts";
 import { isRedisEnterpriseVersion } from "#shared/lib/compare-versions.ts";
 import { isTooOld, OLDEST_PEER_VERSION, UPGRADE_STEP } from "#shared/lib/oldest-peer.ts";
 
-// The join protocol does not tell a joining host the sponsor's version. The host therefore always requires one of all
+// The join protocol does not send a joining host the sponsor's version. The host therefore always requires one of all
 // members, so that an older cluster refuses it before it commits a member that could never connect.
 
 /** Returns the version to require of a cluster's members, given the one that the request asks for. */

@@ -10,6 +10,11 @@ export const RAISE_CHANGES: readonly RegExp[] = [
   /^added record elasticClusters .* desiredState (?:isExclusive: true|restart: "on-failure"|autoReplace: false)$/,
   /^changed record elasticClusters .* desiredState update: .* to .*"surge":false/,
   /^added record (?:settings \S*image_retention|settingsRevisions) ?/,
+  /^added record (?:instances|elasticClusters) .* isIpv4Only: true$/,
+  /^added record (?:replicaSets|configVersions \S+ replicaSets) .* isSingleByChoice: true$/,
+  // An instance's owner becomes a field.
+  /^removed record instances .* metadata: \{(?:"elastic_node":"[\da-f-]+")?\}$/,
+  /^added record instances .* owner:/,
   // A group from before the release history gets one.
   /^added record releases /,
 ];

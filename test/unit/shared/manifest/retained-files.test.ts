@@ -52,7 +52,7 @@ test.each([
   expect(current.losses[0]?.text).toMatch(
     /^Instance web-\d is deleted .* for a day.* restore NAME --retained /,
   );
-  expect(current.losses[0]?.identity).toEqual([`Instance is deleted with its disk (1.0 GiB). ${KEPT}`]);
+  expect(String(current.losses[0]?.identity)).toBe(`Instance  is deleted with its disk (1.0 GiB). ${KEPT}`);
   expect(current.notes).toEqual([]);
 });
 

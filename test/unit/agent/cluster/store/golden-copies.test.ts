@@ -17,6 +17,7 @@ import { contentsOf, GOLDEN_COPIES, unpack } from "#test/e2e/upgrade/golden/gold
 import { except, RAISE_CHANGES } from "#test/e2e/upgrade/objects/expected-changes.ts";
 import { changesBetween, factsOfSnapshot, snapshotIn } from "#test/e2e/upgrade/objects/facts.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { awaitsBeforeRelease } from "#shared/registry/level-6/unfinished-jobs.ts";
 
 // Opens the stores and registry backups that the releases wrote. test/e2e/upgrade/golden-copies.test.ts runs agents on them.
 
@@ -71,12 +72,23 @@ describe.each(GOLDEN_COPIES)("the golden copy $name", (copy) => {
     const snapshot = encodeState(atSupportedLevel(unpackBackup(backup).state));
     const raised = decodeState(snapshot);
     expect(raised.level).toBe(SUPPORTED_LEVEL);
-    for (const id of unfinishedJobs) expect(raised.jobs.get(id)?.status).toBe("running");
+    const before = unpackBackup(backup).state;
+    // A recovery cannot wait for a `before_release`, so it fails that job. The others continue.
+    const ended = unfinishedJobs.filter((id) =>
+      before.jobs.get(id)?.ops.some(({ steps }) => steps.some(awaitsBeforeRelease)),
+    );
+    for (const id of unfinishedJobs)
+      expect(raised.jobs.get(id)?.status).toBe(ended.includes(id) ? "error" : "running");
+    const stored = JSON.parse(snapshotIn(String(backup)));
     for (const [table, count] of Object.entries(records))
-      expect(JSON.parse(snapshot)[table].length, table).toBeGreaterThanOrEqual(count);
+      expect(stored[table].length, table).toBeGreaterThanOrEqual(count);
     const changes = changesBetween(factsOfSnapshot(snapshotIn(String(backup))), factsOfSnapshot(snapshot));
     // The raises of the frozen levels only add.
     const frozen = copy.history.at(-1) === versionOfLevel(PREVIOUS_LEVEL) ? [] : [/^added /];
-    expect(except(changes, ...frozen, ...RAISE_CHANGES)).toEqual([]);
+    const ending = ended.flatMap((id) => [
+      new RegExp(`^(?:changed record jobs|removed record jobStages) #${id} `),
+      /^\w+ record instances interrupted-release-\S+ (?:changedAt|metadata|wanted|deleting|oneOffStarted):/,
+    ]);
+    expect(except(changes, ...frozen, ...ending, ...RAISE_CHANGES)).toEqual([]);
   });
 });

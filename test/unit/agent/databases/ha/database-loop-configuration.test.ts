@@ -103,7 +103,11 @@ beforeEach(async () => {
     describeOtherOwner: () => elsewhere,
     reportOf: async (uuid) => {
       if (queryMs > 0) await clock.sleep(queryMs);
-      return { position: "0", takesWrites: uuid === writableNode } as EngineReport;
+      return {
+        position: "0",
+        takesWrites: uuid === writableNode,
+        replication: [],
+      } as unknown as EngineReport;
     },
   });
   await clock.advance(0);
@@ -385,7 +389,6 @@ test.each([null, "it is the master"])(
 );
 
 describe("when a backup is restored to the set", () => {
-  /** Restores require rules level 3. */
   const restore = async (node: string) => {
     registry.replace(withReplicaSet(["a", "b", "c"]).state);
     await grant("a");

@@ -153,7 +153,7 @@ describe("join preconditions", () => {
     },
   );
 
-  test("ignores a member's record from before 0.6.0, since the mesh judges its agent", async () => {
+  test("ignores a member's record from before 0.6.0, since the mesh validates its agent", async () => {
     const { members } = fixture.registry.state;
     for (const [peer, member] of members) members.set(peer, { ...member, software_version: "0.5.0" });
     expect(await join({})).toMatchObject({ name: "completed" });
