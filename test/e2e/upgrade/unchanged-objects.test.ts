@@ -50,6 +50,13 @@ const CLIENTS_CHANGES = [
   /^added directory host-\d\/databases\/during\.former/,
 ];
 
+/** Matches the runs of the clients' `before_release`, which stay in the history. */
+const clientsRuns = (changes: readonly string[]): RegExp[] =>
+  changes.flatMap((line) => {
+    const run = /^(added record runs #\d+) owner: .*"name":"during"/.exec(line)?.[1];
+    return run === undefined ? [] : [new RegExp(`^${run} `)];
+  });
+
 /** A trial host kills its load balancer and its proxy when its agent stops. */
 const TRIAL_HOST_CHANGES = /^\w+ (?:process|port|directory) .*\bhost-5\b/;
 
@@ -152,8 +159,9 @@ describe.each(CLUSTERS)("a cluster of $name with every kind of object", ({ histo
       for (const cli of [oldCli, MUSTER]) expect.soft(await planOf(cluster, line, cli), line).toEqual(plan);
     await quiet;
     const changes = changesBetween(before, await observe(cluster));
+    const byClients = [...CLIENTS_CHANGES, ...clientsRuns(changes)];
     expect
-      .soft(except(changes, ...RAISE_CHANGES, ...RESTART_CHANGES, ...CLIENTS_CHANGES, TRIAL_HOST_CHANGES))
+      .soft(except(changes, ...RAISE_CHANGES, ...RESTART_CHANGES, ...byClients, TRIAL_HOST_CHANGES))
       .toEqual([]);
 
     await runForAll(cluster, objects, "check");
