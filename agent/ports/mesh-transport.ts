@@ -64,17 +64,18 @@ export interface StreamReadOptions {
 }
 
 /**
- * Moves files and archives between members, in streams that yield to other traffic and resume after a broken
+ * Moves files and archives between hosts, in streams that yield to other traffic and resume after a broken
  * connection. An ordinary request authorizes each transfer, and it or its response carries the ticket.
  */
 export interface ByteStreams {
-  /** Lets one member read a source once. The source starts when it is read. Throws `overloaded`. */
+  /** Lets one peer, even a non-member, read a source once. The source starts when it is read. Throws `overloaded`. */
   offer(to: MemberId, source: ByteSource): StreamOffer;
   /**
    * Yields all offered bytes; each chunk is valid only until the next. Rejects with `peer_unreachable`, `peer_timeout`,
-   * `overloaded`, `change_refused` (no such offer), or the `AppError` that the source threw.
+   * `overloaded`, `change_refused` (no such offer), or the `AppError` that the source threw. A non-member names the
+   * sender with its addresses.
    */
-  read(from: MemberId, ticket: string, options: StreamReadOptions): AsyncIterable<Buffer>;
+  read(from: MemberId | PeerAddresses, ticket: string, options: StreamReadOptions): AsyncIterable<Buffer>;
 }
 
 /** The part of the mesh that moves files. */
@@ -141,8 +142,9 @@ export interface NonMemberChannel extends AsyncDisposable {
   receive(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<Wire>;
 }
 
-/** Transport for the join protocol, the only protocol open to non-members. */
+/** Transport for non-members: the join protocol, and the streams that are offered through it. */
 export interface JoinTransport {
+  readonly streams: ByteStreams;
   /** Dials one of the addresses and opens the join protocol; the peer id must match. Rejects with peer_unreachable. */
   openJoin(target: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel>;
   /** Sets the handler of join channels. Each closes when it returns or throws, or after `JOIN_EXCHANGE_MS_MAX`. */

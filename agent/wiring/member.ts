@@ -236,6 +236,7 @@ export function buildBootstrap(
     self: transport.self,
     runtime: cluster,
     identity: stores.identity,
+    streams: transport.streams,
     scram,
     loginThrottle: guesses,
     clock,

@@ -1,7 +1,13 @@
 import { randomUUID } from "node:crypto";
 
 import type { Log } from "#agent/ports/log.ts";
-import type { ByteSource, ByteStreams, StreamOffer, StreamReadOptions } from "#agent/ports/mesh-transport.ts";
+import type {
+  ByteSource,
+  ByteStreams,
+  PeerAddresses,
+  StreamOffer,
+  StreamReadOptions,
+} from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { STREAM_CHANNELS_MAX } from "./libp2p-node.ts";
@@ -22,7 +28,7 @@ interface Deps extends ChannelPoolDeps {
   readonly handlers: MeshHandlers;
 }
 
-/** The mesh's byte streams. A ticket travels over a link, so only a peer that has passed its handshake can read. */
+/** The mesh's byte streams. A ticket is valid only for the peer to which it was offered. */
 export class MeshStreams implements ByteStreams {
   readonly channels: ChannelPool;
   readonly #deps: Deps;
@@ -53,12 +59,24 @@ export class MeshStreams implements ByteStreams {
     return { ticket, [Symbol.dispose]: () => sender[Symbol.dispose]() };
   }
 
-  async *read(peer: MemberId, ticket: string, options: StreamReadOptions): AsyncGenerator<Buffer> {
+  hasOfferFor(peer: MemberId): boolean {
+    return this.#offers.values().some(({ to }) => to === peer);
+  }
+
+  async *read(
+    from: MemberId | PeerAddresses,
+    ticket: string,
+    options: StreamReadOptions,
+  ): AsyncGenerator<Buffer> {
     this.#requireCapacity();
+    const peer = typeof from === "string" ? from : from.peer;
     const reader = new StreamReader(
       {
         ...this.#deps,
-        acquire: (signal) => this.channels.acquire(peer, signal),
+        acquire: (signal) =>
+          typeof from === "string"
+            ? this.channels.acquire(from, signal)
+            : this.channels.dial(from, "reader", signal),
         release: (channel) => this.channels.release(channel),
         bufferBytes: () => this.#bufferBytes(),
       },

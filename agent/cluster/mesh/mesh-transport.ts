@@ -127,7 +127,9 @@ export class Mesh implements Transport, JoinTransport {
       );
     for (const role of ["reader", "sender"] as const) {
       const accept = (stream: Stream, connection: Connection): void => {
-        if (this.#admit(connection) !== null) this.streams.channels.accept(role, connection, stream);
+        const isAdmitted =
+          (role === "reader" && this.#admitToOffer(connection)) || this.#admit(connection) !== null;
+        if (isAdmitted) this.streams.channels.accept(role, connection, stream);
       };
       await node.handle(STREAM_PROTOCOLS[role], accept, limits);
     }
@@ -357,6 +359,14 @@ export class Mesh implements Transport, JoinTransport {
     }
     this.#inbound.untrack(connection);
     return peer;
+  }
+
+  /** Admits a non-member to which a stream is offered. Its connection keeps the limits of a join. */
+  #admitToOffer(connection: Connection): boolean {
+    const peer = connection.remotePeer.toString();
+    if (this.#peers.has(peer) || !this.streams.hasOfferFor(peer)) return false;
+    this.#inbound.startJoin(connection);
+    return true;
   }
 
   async #joinStream(stream: Stream, connection: Connection): Promise<void> {

@@ -10,6 +10,7 @@ import { HANDSHAKE_MS_MAX, STREAM_CHANNELS_MAX } from "./libp2p-node.ts";
 import type { Link } from "./peer-link.ts";
 import { StreamChannel } from "./stream-channel.ts";
 import { STREAM_PROTOCOLS } from "./wire-protocol.ts";
+import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 
 /** Asks a member to open a channel on which it sends. */
 export const DIAL_BACK_METHOD = "mesh.dial-back";
@@ -48,7 +49,7 @@ export class ChannelPool {
       return idle;
     }
     const link = await this.#linkTo(peer, signal);
-    if (link.dialed) return this.#dial(link, "reader", signal);
+    if (link.dialed) return this.dial(addressOf(link), "reader", signal);
     const { promise, resolve } = Promise.withResolvers<StreamChannel>();
     this.#waiting.set(resolve, peer);
     try {
@@ -81,10 +82,10 @@ export class ChannelPool {
   }
 
   async dialBack(peer: MemberId, signal: AbortSignal): Promise<void> {
-    await this.#dial(await this.#linkTo(peer, signal), "sender", signal);
+    await this.dial(addressOf(await this.#linkTo(peer, signal)), "sender", signal);
   }
 
-  /** Takes a channel that a member has dialed in the given role. */
+  /** Takes a channel that a peer has dialed in the given role. */
   accept(role: Role, connection: Connection, stream: Stream): void {
     const channel = this.#track(connection, stream);
     if (role === "reader") this.#serve(channel);
@@ -101,10 +102,10 @@ export class ChannelPool {
     return link;
   }
 
-  async #dial({ peer, remoteAddr }: Link, role: Role, signal: AbortSignal): Promise<StreamChannel> {
+  async dial({ peer, meshAddrs }: PeerAddresses, role: Role, signal: AbortSignal): Promise<StreamChannel> {
     let connection: Connection | undefined;
     try {
-      connection = await this.#deps.dial(peer, [remoteAddr.replace(/\/p2p\/.*/, "")], signal);
+      connection = await this.#deps.dial(peer, meshAddrs, signal);
       const deadline = AbortSignal.any([signal, AbortSignal.timeout(HANDSHAKE_MS_MAX)]);
       const stream = await connection.newStream(STREAM_PROTOCOLS[role], { signal: deadline });
       const channel = this.#track(connection, stream);
@@ -132,4 +133,8 @@ export class ChannelPool {
     this.#idle.get(channel)?.[Symbol.dispose]();
     this.#idle.delete(channel);
   }
+}
+
+function addressOf({ peer, remoteAddr }: Link): PeerAddresses {
+  return { peer, meshAddrs: [remoteAddr.replace(/\/p2p\/.*/, "")] };
 }

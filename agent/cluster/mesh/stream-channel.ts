@@ -53,7 +53,7 @@ export function dataFrame(bytes: Uint8Array, spare?: ArrayBufferLike): Buffer {
 }
 
 /**
- * Carries one byte stream at a time between two members. A channel has a TCP connection to itself, so that no Raft
+ * Carries one byte stream at a time between two hosts. A channel has a TCP connection to itself, so that no Raft
  * message waits behind its data or its retransmissions.
  */
 export class StreamChannel {

@@ -182,3 +182,34 @@ describe("a stream", () => {
     expect(offer).not.toThrow();
   });
 });
+
+describe("a non-member", () => {
+  let stranger: Mesh;
+  const read = (ticket: string) =>
+    stranger.streams.read(
+      { peer: sender.self, meshAddrs: [`/ip4/127.0.0.1/tcp/${relay.port}`] },
+      ticket,
+      OPTIONS,
+    );
+
+  beforeEach(async () => {
+    await connect("reader");
+    stranger = (await harness.add()).mesh;
+  });
+
+  test("reads what is offered to it, also after its connection broke", async () => {
+    const { ticket } = sender.streams.offer(stranger.self, () => [CONTENT]);
+    expect((await collect(read(ticket), () => relay.breakAll())).equals(CONTENT)).toBe(true);
+  });
+
+  test("cannot read a member's stream, even while it has an offer of its own", async () => {
+    using _own = sender.streams.offer(stranger.self, () => [SHORT]);
+    const { ticket } = sender.streams.offer(reader.self, () => [SHORT]);
+    await expect(collect(read(ticket))).rejects.toMatchObject({ kind: "change_refused" });
+  });
+
+  test("gets no stream channel without an offer", async () => {
+    const { ticket } = sender.streams.offer(reader.self, () => [SHORT]);
+    await expect(collect(read(ticket))).rejects.toMatchObject({ kind: "peer_unreachable" });
+  });
+});

@@ -16,12 +16,16 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { scram } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 import { buildClusterLog, PASSWORD } from "#test/unit/agent/cluster/bootstrap/recovery-fixture.ts";
 
-test("a member fetches another's registry copy in chunks without dropping their link", async () => {
+test.each([
+  ["a member", true],
+  ["a non-member", false],
+])("%s fetches a registry copy, and no link opens or drops", async (_who, isMember) => {
   await using harness = new MeshHarness();
   const requester = await harness.add();
   const holder = await harness.add();
-  joinIntoCluster([requester, holder]);
-  await untilMeshed([requester, holder]);
+  const members = isMember ? [requester, holder] : [holder];
+  joinIntoCluster(members);
+  await untilMeshed(members);
 
   const prng = new Prng(1);
   const noise = (): string =>
@@ -38,6 +42,7 @@ test("a member fetches another's registry copy in chunks without dropping their 
     self: holder.mesh.self,
     runtime: { registry, copy: () => Promise.resolve({ identity, state }) },
     identity: { cluster: () => Promise.resolve(identity) },
+    streams: holder.mesh.streams,
     scram,
     loginThrottle: new QueuedLoginThrottle({ clock: new SystemClock() }),
     clock: new SystemClock(),
@@ -45,21 +50,8 @@ test("a member fetches another's registry copy in chunks without dropping their 
     isMember: () => true,
     isRecovering: () => false,
   });
-  let conversations = 0;
-  let frames = 0;
   holder.mesh.onJoin(async (channel) => {
-    conversations += 1;
-    const counted: typeof channel = {
-      remote: channel.remote,
-      source: channel.source,
-      receive: (options) => channel.receive(options),
-      send: (body) => {
-        frames += 1;
-        return channel.send(body);
-      },
-      [Symbol.asyncDispose]: () => channel[Symbol.asyncDispose](),
-    };
-    await copies.handle(counted, await receive(channel, CopyQuery, { timeoutMs: 5000 }));
+    await copies.handle(channel, await receive(channel, CopyQuery, { timeoutMs: 5000 }));
   });
 
   const { term, index, at } = state;
@@ -83,9 +75,6 @@ test("a member fetches another's registry copy in chunks without dropping their 
   );
   expect(fetched.zones).toEqual(state.zones);
   expect(fetched.fingerprint.sum).toBe(state.fingerprint.sum);
-  expect(conversations).toBe(1);
-  expect(frames).toBeGreaterThan(5); // The frames are a reply, a challenge, a header and several full chunks.
-  expect(requester.mesh.connected()).toEqual([holder.mesh.self]);
-  expect(requester.events.map(({ type }) => type)).toEqual(["up"]);
-  expect(holder.events.map(({ type }) => type)).toEqual(["up"]);
+  for (const { events } of [requester, holder])
+    expect(events.map(({ type }) => type)).toEqual(isMember ? ["up"] : []);
 });

@@ -4,6 +4,7 @@ import type { NonMemberChannel, Wire } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { JOIN_EXCHANGE_MS_MAX } from "#shared/lib/limits.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 
 /** Interval at which each end of a join channel checks whether its peer is alive. */
 const WATCH_MS = 250;
@@ -23,6 +24,7 @@ interface End {
  * Simulated join channels between processes not yet in the same cluster. Delivery is ordered until a channel breaks.
  */
 export class SimJoinChannels {
+  readonly streams = new FakeStreams();
   readonly #net: SimNet;
   readonly #handlers = new Map<SimTransport, Handler>();
 

@@ -161,6 +161,10 @@ export class SimTransport implements Transport, JoinTransport {
     this.#cluster = cluster;
   }
 
+  get streams(): JoinTransport["streams"] {
+    return this.#deps.strangers.streams;
+  }
+
   openJoin({ peer }: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel> {
     return this.#deps.strangers.open(this, peer, signal);
   }

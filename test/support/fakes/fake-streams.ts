@@ -1,5 +1,3 @@
-import { randomUUID } from "node:crypto";
-
 import type { ByteSource, ByteStreams, StreamOffer, StreamReadOptions } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -10,14 +8,15 @@ const CHUNK_BYTES = 65_500;
 /** In-memory byte streams among the hosts that share this object. They never break or stall. */
 export class FakeStreams implements ByteStreams {
   readonly #offers = new Map<string, ByteSource>();
+  #tickets = 0;
 
   offer(_to: MemberId, source: ByteSource): StreamOffer {
-    const ticket = randomUUID();
+    const ticket = `ticket-${(this.#tickets += 1)}`;
     this.#offers.set(ticket, source);
     return { ticket, [Symbol.dispose]: () => void this.#offers.delete(ticket) };
   }
 
-  async *read(_from: MemberId, ticket: string, { signal }: StreamReadOptions): AsyncGenerator<Buffer> {
+  async *read(_from: unknown, ticket: string, { signal }: StreamReadOptions): AsyncGenerator<Buffer> {
     const source = this.#offers.get(ticket);
     if (source === undefined)
       throw new AppError("change_refused", { what: "resume the transfer", reason: "it was not offered" });

@@ -2,7 +2,6 @@ import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { zstdCompress, zstdDecompress } from "node:zlib";
 
-import { COPY_CHUNK_BYTES, type CopyChunk } from "./registry-copy-messages.ts";
 import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -38,13 +37,6 @@ export async function packCopy(
     throw new AppError("too_large", { what: "the copy of the registry", limit_bytes: bytesMax });
   }
   return { bytes: text.length, sha256: sha256(text), packed: await compression.pack(text) };
-}
-
-/** Returns the chunk at this byte offset of the compressed registry, or null past the end. */
-export function chunkAt({ bytes, sha256: hash, packed }: PackedCopy, offset: number): CopyChunk | null {
-  if (offset >= packed.length) return null;
-  const data = Buffer.from(packed.subarray(offset, offset + COPY_CHUNK_BYTES)).toString("base64");
-  return { bytes, sha256: hash, packed_bytes: packed.length, data };
 }
 
 /** Decompresses, verifies and parses a registry copy. Rejects with an Error describing any damage. */

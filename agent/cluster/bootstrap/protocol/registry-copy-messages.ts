@@ -1,24 +1,20 @@
 import { Type, type Static } from "typebox";
 
 import { Base64, ClusterId, Incarnation, KEY_PARAMETERS, Lineage, Version } from "./field-schemas.ts";
+import { StreamTicket } from "#agent/lib/rpc.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
 // Protocol by which a recovering host downloads another agent's registry. It has three phases, and the client may
-// disconnect after each: query and reply; hello, challenge, proof and head; then any number of pulls, each returning a
-// chunk. The reply is public; head and chunks require an administrator's password. The server may send a refusal
+// disconnect after each: query and reply; hello, challenge, proof and head; then a pull, and the grant of a byte
+// stream. The reply is public; head and grant require an administrator's password. The server may send a refusal
 // instead of any response.
 
 /** Version of the registry download protocol; increment it when a message format changes. */
 export const COPY_PROTOCOL_VERSION = 1;
 
-/**
- * Chunk size before base64 encoding, chosen so that the message fits `JOIN_FRAME_BYTES_MAX`. A multiple of 3, so only
- * the last chunk needs padding.
- */
-export const COPY_CHUNK_BYTES = 45 * 1024;
 /** Maximum size of a compressed registry copy, with headroom because incompressible data grows slightly. */
-const PACKED_BYTES_MAX = SNAPSHOT_BYTES_MAX + 1024 * 1024;
+export const PACKED_BYTES_MAX = SNAPSHOT_BYTES_MAX + 1024 * 1024;
 
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
@@ -67,14 +63,12 @@ export const CopyHead = Type.Object({
 });
 export type CopyHead = Static<typeof CopyHead>;
 
-/** Client request for the compressed registry from this byte offset. */
-export const CopyPull = Type.Object({ offset: Type.Integer({ minimum: 0, maximum: PACKED_BYTES_MAX }) });
+export const CopyPull = Type.Object({ stream: Type.Literal(true) });
 
-export const CopyChunk = Type.Object({
-  /** Size and SHA-256 (hex) of the uncompressed registry state, and its compressed size. */
+/** The size and SHA-256 (hex) of the registry state, and the stream that carries it compressed. */
+export const CopyGrant = Type.Object({
   bytes: Type.Integer({ minimum: 1, maximum: SNAPSHOT_BYTES_MAX }),
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
-  packed_bytes: Type.Integer({ minimum: 1, maximum: PACKED_BYTES_MAX }),
-  data: Base64(COPY_CHUNK_BYTES),
+  ticket: StreamTicket,
 });
-export type CopyChunk = Static<typeof CopyChunk>;
+export type CopyGrant = Static<typeof CopyGrant>;

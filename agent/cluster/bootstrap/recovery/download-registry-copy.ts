@@ -1,36 +1,30 @@
-import { queryCopyStatus, authenticateForCopy, pullChunk, badResponseError } from "./registry-copy-client.ts";
+import { Type } from "typebox";
+
+import { queryCopyStatus, authenticateForCopy, badResponseError } from "./registry-copy-client.ts";
 import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
-import {
-  COPY_CHUNK_BYTES,
-  type CopyChunk,
-} from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
-import {
-  unpackCopy,
-  ZSTD,
-  type PackedCopy,
-} from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";
+import * as level6 from "#agent/cluster/bootstrap/level-6/registry-copy-chunks.ts";
+import { receiveResponse } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
+import { CopyGrant, PACKED_BYTES_MAX } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
+import { unpackCopy, ZSTD } from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";
 import type { Credentials, Scram } from "#agent/ports/credentials.ts";
 import type { PeerAddresses, NonMemberChannel, JoinTransport } from "#agent/ports/mesh-transport.ts";
 import type { CopyInfo } from "#shared/cluster/bootstrap/recovery-planning.ts";
-import { isKind } from "#shared/errors/app-error.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
+const STALL_MS = 15_000;
+
 export interface FetchDeps {
   readonly self: MemberId;
   readonly scram: Scram;
-  readonly transport: Pick<JoinTransport, "openJoin">;
+  readonly transport: Pick<JoinTransport, "openJoin" | "streams">;
   readonly clock: Clock;
   readonly compression?: CopyCompression | undefined;
 }
 
-/**
- * Downloads the registry copy that an agent described earlier. Connections are time-limited, so a long download resumes
- * on a new one. Rejects if a connection yields no new chunk, and with `peer_refused` if the result does not match the
- * description.
- */
+/** Downloads the registry copy that an agent described earlier. Rejects with `peer_refused` if it is another. */
 export async function fetchCopy(
   deps: FetchDeps,
   holder: PeerAddresses,
@@ -38,22 +32,18 @@ export async function fetchCopy(
   signal: AbortSignal,
 ): Promise<RegistryState> {
   const { info } = expected;
-  const chunks = new ChunkBuffer(holder.peer);
-  while (!chunks.complete) {
-    const before = chunks.bytes;
-    try {
-      await using channel = await deps.transport.openJoin(holder, signal);
-      await openCopy(deps, channel, expected, signal);
-      while (!chunks.complete) chunks.add(await pullChunk(channel, chunks.bytes, signal));
-    } catch (error) {
-      signal.throwIfAborted();
-      const cutOff = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
-      if (!cutOff || chunks.bytes === before) throw error;
-    }
-  }
+  await using channel = await deps.transport.openJoin(holder, signal);
+  await openCopy(deps, channel, expected, signal);
+  await channel.send({ ...level6.FIRST_PULL, stream: true });
+  const grant = await receiveResponse(channel, Type.Union([CopyGrant, level6.Chunk]), signal);
+  const content =
+    "ticket" in grant
+      ? deps.transport.streams.read(holder, grant.ticket, { stallMs: STALL_MS, signal })
+      : level6.pullChunks(channel, grant, signal);
+  const packed = await collect(holder.peer, content);
   let state: RegistryState;
   try {
-    state = await unpackCopy(chunks.packed(), deps.compression ?? ZSTD, deps.clock);
+    state = await unpackCopy({ ...grant, packed }, deps.compression ?? ZSTD, deps.clock);
   } catch (error) {
     throw badResponseError(holder.peer, `a damaged copy of the registry: ${errorMessage(error)}`);
   }
@@ -81,35 +71,13 @@ async function openCopy(
   throw badResponseError(channel.remote, "a copy of the registry that differs from the one it announced");
 }
 
-class ChunkBuffer {
-  readonly #from: MemberId;
-  readonly #chunks: Buffer[] = [];
-  #first: CopyChunk | null = null;
-  bytes = 0;
-
-  constructor(from: MemberId) {
-    this.#from = from;
+async function collect(from: MemberId, content: AsyncIterable<Buffer>): Promise<Buffer> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of content) {
+    bytes += chunk.length;
+    if (bytes > PACKED_BYTES_MAX) throw badResponseError(from, "a copy of the registry that is too large");
+    chunks.push(Buffer.from(chunk));
   }
-
-  get complete(): boolean {
-    return this.#first !== null && this.bytes === this.#first.packed_bytes;
-  }
-
-  /** Appends a chunk of a registry copy. Throws `peer_refused` if it is of another copy or the wrong length. */
-  add(chunk: CopyChunk): void {
-    this.#first ??= chunk;
-    const { sha256, packed_bytes } = this.#first;
-    const data = Buffer.from(chunk.data, "base64");
-    const expectedBytes = Math.min(COPY_CHUNK_BYTES, packed_bytes - this.bytes);
-    if (chunk.sha256 !== sha256 || chunk.packed_bytes !== packed_bytes || data.length !== expectedBytes) {
-      throw badResponseError(this.#from, "a chunk of a different copy of the registry");
-    }
-    this.#chunks.push(data);
-    this.bytes += data.length;
-  }
-
-  packed(): PackedCopy {
-    const { bytes = 0, sha256 = "" } = this.#first ?? {};
-    return { bytes, sha256, packed: Buffer.concat(this.#chunks) };
-  }
+  return Buffer.concat(chunks);
 }

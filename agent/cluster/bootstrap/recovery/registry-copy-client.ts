@@ -3,7 +3,6 @@ import {
   COPY_PROTOCOL_VERSION,
   CopyChallenge,
   CopyHead,
-  CopyChunk,
   CopyReply,
   type CopyHello,
   type CopyQuery,
@@ -14,7 +13,7 @@ import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-// Client side of agent/cluster/bootstrap/protocol/registry-copy-messages.ts, one function per phase. All reject with `AttemptFailed` on
+// Client side of agent/cluster/bootstrap/protocol/registry-copy-messages.ts, up to the head. All reject with `AttemptFailed` on
 // a refusal, and with `peer_unreachable`, `peer_timeout` or `peer_refused` if the exchange breaks.
 
 export async function queryCopyStatus(channel: NonMemberChannel, signal: AbortSignal): Promise<CopyReply> {
@@ -49,15 +48,6 @@ export async function authenticateForCopy(
     throw new AppError("access_denied", {}, text);
   }
   return head;
-}
-
-export async function pullChunk(
-  channel: NonMemberChannel,
-  offset: number,
-  signal: AbortSignal,
-): Promise<CopyChunk> {
-  await channel.send({ offset });
-  return receiveResponse(channel, CopyChunk, signal);
 }
 
 export function badResponseError(peer: MemberId, what: string): AppError<"peer_refused"> {

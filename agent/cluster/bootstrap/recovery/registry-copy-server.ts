@@ -1,5 +1,8 @@
+import { Type } from "typebox";
+
 import { authRateLimitKeys } from "#agent/cluster/bootstrap/admission/auth-rate-limits.ts";
 import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
+import * as level6 from "#agent/cluster/bootstrap/level-6/registry-copy-chunks.ts";
 import { copyBinding } from "#agent/cluster/bootstrap/protocol/channel-binding.ts";
 import {
   COPY_PROTOCOL_VERSION,
@@ -7,23 +10,19 @@ import {
   CopyProof,
   CopyPull,
   type CopyChallenge,
+  type CopyGrant,
   type CopyHead,
   type CopyQuery,
   type CopyReply,
 } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
-import {
-  packCopy,
-  chunkAt,
-  ZSTD,
-  type PackedCopy,
-} from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";
+import { packCopy, ZSTD } from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";
 import { receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LoginThrottle, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ClusterRuntime, LocalRegistryCopy } from "#agent/ports/registry.ts";
 import type { ClusterIdentity, IdentityStore } from "#agent/ports/cluster-stores.ts";
-import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
+import type { ByteStreams, NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { usersByUid } from "#shared/registry/queries/users.ts";
@@ -35,10 +34,13 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const CLIENT_TIMEOUT_MS = 10_000;
 const USER_CACHE_TTL_MS = 60_000;
 
+const AnyPull = Type.Union([CopyPull, level6.ChunkPull]);
+
 interface Deps {
   readonly self: MemberId;
   readonly runtime: Pick<ClusterRuntime, "copy" | "registry">;
   readonly identity: Pick<IdentityStore, "cluster">;
+  readonly streams: Pick<ByteStreams, "offer">;
   readonly scram: Scram;
   readonly loginThrottle: LoginThrottle;
   readonly clock: Clock;
@@ -64,7 +66,7 @@ export class RegistryCopyServer {
     this.#deps = deps;
   }
 
-  /** Serves a registry download. Resolves when the client disconnects; rejects with the refusal. */
+  /** Serves a registry download. Resolves once it is granted, or the client disconnects; rejects with the refusal. */
   async handle(channel: NonMemberChannel, query: CopyQuery): Promise<void> {
     if (query.v !== COPY_PROTOCOL_VERSION) {
       throw new AppError("node_config_mismatch", {
@@ -73,18 +75,12 @@ export class RegistryCopyServer {
         actual: String(query.v),
       });
     }
-    const { clock, log } = this.#deps;
     const identity = await this.#requireCluster();
     const reply = this.#reply(identity);
     await channel.send(reply);
     if (reply.leader || reply.recovering) return;
     try {
-      const copy = await this.#authenticate(channel, identity);
-      const startedMs = clock.monotonicMs();
-      const bytes = await this.#sendChunks(channel, copy);
-      if (bytes === 0) return;
-      const tookMs = Math.round(clock.monotonicMs() - startedMs);
-      log.warn({ asker: channel.remote, bytes, tookMs }, "sent a copy of the registry for a recovery");
+      await this.#grant(channel, await this.#authenticate(channel, identity));
     } catch (error) {
       // A disconnect only means that the client needs nothing more.
       if (!isKind(error, "peer_unreachable")) throw error;
@@ -154,25 +150,17 @@ export class RegistryCopyServer {
     return copy;
   }
 
-  /** Serves chunks of the registry copy until the client disconnects. Resolves with the bytes sent. */
-  async #sendChunks(channel: NonMemberChannel, copy: LocalRegistryCopy): Promise<number> {
-    const { compression = ZSTD, clock } = this.#deps;
-    let packed: PackedCopy | null = null;
-    let bytes = 0;
-    for (;;) {
-      let offset: number;
-      try {
-        ({ offset } = await receive(channel, CopyPull, { timeoutMs: CLIENT_TIMEOUT_MS }));
-      } catch (error) {
-        if (isKind(error, "peer_unreachable")) return bytes;
-        throw error;
-      }
-      packed ??= await packCopy(copy.state, compression, clock);
-      const chunk = chunkAt(packed, offset);
-      if (chunk === null) throw new AppError("not_found", { what: "the requested chunk of the registry" });
-      await channel.send(chunk);
-      bytes += chunk.data.length;
-    }
+  async #grant(channel: NonMemberChannel, { state }: LocalRegistryCopy): Promise<void> {
+    const { compression = ZSTD, clock, log, streams } = this.#deps;
+    const nextPull = () => receive(channel, AnyPull, { timeoutMs: CLIENT_TIMEOUT_MS });
+    let pull = await nextPull();
+    const copy = await packCopy(state, compression, clock);
+    const { bytes, sha256, packed } = copy;
+    log.warn({ asker: channel.remote, bytes: packed.length }, "sent a copy of the registry for a recovery");
+    for (; !("stream" in pull); pull = await nextPull())
+      await channel.send(level6.chunkAt(copy, pull.offset));
+    const { ticket } = streams.offer(channel.remote, () => [packed]);
+    await channel.send({ bytes, sha256, ticket } satisfies CopyGrant);
   }
 
   async #knownUsers(): Promise<RegistryState["users"]> {

@@ -1,6 +1,7 @@
 import type { PeerAddresses, NonMemberChannel, JoinTransport, Wire } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 
 /** Returned by an interceptor to close the channel instead of delivering the message. */
 export const DISCONNECT = Symbol("cut");
@@ -18,6 +19,7 @@ type Handler = (channel: NonMemberChannel) => Promise<void>;
 
 /** In-process network for the join protocol. */
 export class FakeJoinNetwork {
+  readonly streams = new FakeStreams();
   readonly handlers = new Map<MemberId, Handler>();
   /** Server-side join handlers that have not finished yet. */
   readonly runningHandlers = new Set<Promise<void>>();
@@ -29,6 +31,7 @@ export class FakeJoinNetwork {
 
   transportOf(self: MemberId, listening: readonly string[]): JoinTransport {
     return {
+      streams: this.streams,
       openJoin: async ({ peer }, signal) => {
         if (signal.aborted) throw new AppError("peer_unreachable", { peer });
         return this.#open(self, peer);

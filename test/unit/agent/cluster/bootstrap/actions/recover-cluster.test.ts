@@ -4,10 +4,9 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { COPY_CHUNK_BYTES } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
+import type { CopyGrant } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
 import type { Wire } from "#agent/ports/mesh-transport.ts";
 import { request } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
-import { DISCONNECT } from "#test/unit/agent/cluster/bootstrap/fake-join-network.ts";
 import {
   ANONYMOUS,
   buildClusterLog,
@@ -21,7 +20,6 @@ import {
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { RecoveryPlan } from "#shared/cluster/bootstrap/recovery-planning.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { Prng } from "#shared/lib/prng.ts";
 import { openMemoryStores } from "#test/support/fakes/memory-store.ts";
 import { makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 
@@ -180,28 +178,6 @@ describe("from the best of several copies", () => {
     });
   });
 
-  test("completes a multi-chunk transfer despite a disconnect", async () => {
-    const host = await lost.survivor(1);
-    const prng = new Prng(1);
-    const noise = (): string =>
-      Buffer.from(Array.from({ length: 60 }, () => prng.below(256))).toString("base64");
-    const names = Array.from({ length: 2000 }, (_, i) => `${i} ${noise()}`);
-    await lost.survivor(2, names);
-    let chunks = 0;
-    let cuts = 0;
-    lost.joinNetwork.intercept = ({ body }) => {
-      if (!isChunk(body)) return body;
-      chunks += 1;
-      if (chunks !== 2) return body;
-      cuts += 1;
-      return DISCONNECT;
-    };
-    await host.recover(request());
-    expect(zonesOf(host)).toHaveLength(names.length + 1);
-    expect(cuts).toBe(1);
-    expect(chunks).toBeGreaterThan(2);
-  });
-
   test("never sends the password or a verifier to an unauthenticated peer", async () => {
     const host = await lost.survivor(1);
     await lost.survivor(2, ["zone-2"]);
@@ -218,36 +194,36 @@ describe("from the best of several copies", () => {
   });
 });
 
-const isChunk = (body: Wire): body is { data: string; sha256: string; packed_bytes: number } =>
-  typeof body === "object" && body !== null && "packed_bytes" in body;
+const isGrant = (body: Wire): body is CopyGrant =>
+  typeof body === "object" && body !== null && "ticket" in body;
 
 describe("a dishonest source", () => {
-  /** Gives host 2 the newer registry and tampers with the chunks it sends. Returns host 1. */
-  async function withTamperedChunks(
-    tamper: (chunk: { data: string; sha256: string; packed_bytes: number }) => Wire,
-  ) {
-    const host = await lost.survivor(1);
-    await lost.survivor(2, ["zone-2"]);
-    lost.joinNetwork.intercept = ({ body }) => (isChunk(body) ? tamper(body) : body);
-    return host;
+  const offering = (content: () => Iterable<Buffer>) => (grant: CopyGrant) => ({
+    ...grant,
+    ticket: lost.joinNetwork.streams.offer("", content).ticket,
+  });
+  function* endless(): Generator<Buffer> {
+    for (const zeros = Buffer.alloc(2 ** 20); ;) yield zeros;
   }
 
-  test.each<[string, (chunk: { data: string; sha256: string; packed_bytes: number }) => Wire]>([
-    ["a damaged copy", (chunk) => ({ ...chunk, data: chunk.data.replace(/^..../, "AAAA") })],
-    ["a copy with a wrong hash", (chunk) => ({ ...chunk, sha256: "0".repeat(64) })],
-    ["a copy larger than declared", (chunk) => ({ ...chunk, bytes: 10 })],
-    ["a copy of absurd size", (chunk) => ({ ...chunk, packed_bytes: 2 ** 40 })],
-    ["one-byte chunks", (chunk) => ({ ...chunk, data: "AA==", packed_bytes: 2 * COPY_CHUNK_BYTES })],
-    ["a malformed chunk", () => "what?"],
+  test.each<[string, (grant: CopyGrant) => Wire]>([
+    ["a damaged copy", offering(() => [Buffer.from("damaged")])],
+    ["a copy with a wrong hash", (grant) => ({ ...grant, sha256: "0".repeat(64) })],
+    ["a copy larger than declared", (grant) => ({ ...grant, bytes: 10 })],
+    ["a copy without an end", offering(endless)],
+    ["a malformed grant", () => "what?"],
   ])("is skipped and reported for sending %s", async (_what, tamper) => {
-    let chunks = 0;
-    const host = await withTamperedChunks((chunk) => {
-      chunks += 1;
-      return tamper(chunk);
-    });
+    const host = await lost.survivor(1);
+    await lost.survivor(2, ["zone-2"]);
+    let grants = 0;
+    lost.joinNetwork.intercept = ({ body }) => {
+      if (!isGrant(body)) return body;
+      grants += 1;
+      return tamper(body);
+    };
     const plan = await planOf(host, request());
     expect(plan.chosen.source).toBe("store");
-    expect(chunks).toBe(1); // No retry, so a bad source cannot stall recovery.
+    expect(grants).toBe(1); // No retry, so a bad source cannot stall recovery.
     expect(plan.losses.join()).toContain("tnt2");
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1"]);

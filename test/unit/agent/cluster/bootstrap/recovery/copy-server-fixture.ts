@@ -55,6 +55,7 @@ export class CopyServerFixture {
         },
       },
       identity: { cluster: () => Promise.resolve(this.copy.identity) },
+      streams: joinNetwork.streams,
       scram,
       loginThrottle: this.guesses,
       clock,

@@ -1,12 +1,12 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
 import { CopyServerFixture, HOLDER } from "./copy-server-fixture.ts";
-import type { CopyReply } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
+import { receiveResponse } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
+import { CopyGrant, type CopyReply } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
 import { unpackCopy, ZSTD } from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";
 import {
   queryCopyStatus,
   authenticateForCopy,
-  pullChunk,
 } from "#agent/cluster/bootstrap/recovery/registry-copy-client.ts";
 import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -41,6 +41,11 @@ async function authenticatedChannel(credentials = ADMIN): Promise<NonMemberChann
   const { channel, reply } = await queryServer();
   await authenticateForCopy({ scram, self: CLIENT }, channel, { credentials, reply }, NEVER);
   return channel;
+}
+
+async function pull(channel: NonMemberChannel): Promise<CopyGrant> {
+  await channel.send({ stream: true });
+  return receiveResponse(channel, CopyGrant, NEVER);
 }
 
 describe("an unauthenticated client", () => {
@@ -92,21 +97,21 @@ describe("an unauthenticated client", () => {
 describe("authentication", () => {
   test("gives access to the complete copy", async () => {
     const channel = await authenticatedChannel();
-    const { data, ...chunk } = await pullChunk(channel, 0, NEVER);
-    const packed = Buffer.from(data, "base64");
-    expect(packed).toHaveLength(chunk.packed_bytes);
-    const state = await unpackCopy({ ...chunk, packed }, ZSTD, holder.clock);
+    const grant = await pull(channel);
+    const content = holder.joinNetwork.streams.read(HOLDER, grant.ticket, { stallMs: 1000, signal: NEVER });
+    const packed = Buffer.concat(await Array.fromAsync(content, (chunk) => Buffer.from(chunk)));
+    const state = await unpackCopy({ ...grant, packed }, ZSTD, holder.clock);
     expect(state.index).toBe(holder.copy.state.index);
     expect(state.users.get("admin")).toEqual(holder.copy.state.users.get("admin"));
   });
 
-  test("is required before fetching a chunk", async () => {
+  test("is required before a stream is granted", async () => {
     const { channel } = await queryServer();
-    await expect(pullChunk(channel, 0, NEVER)).rejects.toThrow();
+    await expect(pull(channel)).rejects.toThrow();
     const second = await queryServer();
     await second.channel.send({ username: "admin", client_nonce: "AAAA" });
     await second.channel.receive({ timeoutMs: 1000 }); // Skip the SCRAM challenge.
-    await expect(pullChunk(second.channel, 0, NEVER)).rejects.toThrow();
+    await expect(pull(second.channel)).rejects.toThrow();
   });
 
   test("rereads the store to include new entries", async () => {
@@ -176,12 +181,5 @@ describe("authentication", () => {
     await expect(
       authenticateForCopy({ scram, self: CLIENT }, channel, { credentials: ADMIN, reply }, NEVER),
     ).rejects.toMatchObject({ failure: { code: "access_denied" } });
-  });
-
-  test("does not allow reading past the end of the copy", async () => {
-    const channel = await authenticatedChannel();
-    await expect(pullChunk(channel, 10_000_000, NEVER)).rejects.toMatchObject({
-      failure: { code: "internal_error" },
-    });
   });
 });
