@@ -12,7 +12,7 @@ export type ClusterAtLevel6 = ClusterInfo & {
   readonly implicitShards?: readonly string[];
   /** When the cluster reached level 6, if it had workloads then. */
   readonly openPortsUntil?: number;
-  /** Set if old image versions stay unless the setting says otherwise. */
+  /** Set unless the cluster was new and empty when it reached level 6. It then keeps old image versions by default. */
   readonly predatesImageRetention?: true;
 };
 

@@ -17,19 +17,31 @@ export function isImplicitShard(state: State, uuid: string): boolean {
   return state.level < 5 || markersOf(state).implicitShards?.includes(uuid) === true;
 }
 
-/**
- * Whether a database got its one replica in a cluster of at least three hosts. Below level 6 that choice was not
- * recorded, but a complete history of the primary starts with the database's creation.
- */
+/** Returns when a database was created, if its primary's history is complete. */
+function creationTimeOf({ masters }: Pick<RegistryState, "masters">, uuid: string): number | undefined {
+  const { history = [] } = masters.get(uuid) ?? {};
+  return history[0]?.event === "elected" && history.length < ROLE_CHANGES_MAX ? history[0].at : undefined;
+}
+
+/** Whether a database got its one replica in a cluster of at least three hosts. Level 5 did not record that choice. */
 export function isImplicitlySingle(
-  { level, masters, members }: Pick<RegistryState, "level" | "masters" | "members">,
+  state: Pick<RegistryState, "level" | "masters" | "members">,
   { uuid, copies }: ReplicaSet,
 ): boolean {
-  if (level > 6 || copies !== 1) return false;
-  const { history = [] } = masters.get(uuid) ?? {};
-  const [first] = history;
-  if (first?.event !== "elected" || history.length >= ROLE_CHANGES_MAX) return false;
-  return [...members.values()].filter(({ addedAt }) => addedAt <= first.at).length >= 3;
+  if (state.level > 6 || copies !== 1) return false;
+  const createdAt = creationTimeOf(state, uuid) ?? -1;
+  return [...state.members.values()].filter(({ addedAt }) => addedAt <= createdAt).length >= 3;
+}
+
+/**
+ * Whether muster may have chosen a database's public port. Below level 6 it stored only the number, which was the first
+ * free one from 10000. A port is taken as named only if its number or the database's age shows that it was.
+ */
+export function mayHaveChosenPort(state: State & Pick<RegistryState, "masters">, set: ReplicaSet): boolean {
+  const { uuid, port = 0, copies, isPortPrivate } = set;
+  const { predatesImageRetention: hadDataAtLevel5, openPortsUntil = Infinity } = markersOf(state);
+  if (!hadDataAtLevel5 || isPortPrivate || copies === undefined) return false;
+  return port >= 10_000 && port < 11_000 && (creationTimeOf(state, uuid) ?? 0) <= openPortsUntil;
 }
 
 /** Whether old image versions stay unless the setting says otherwise. */

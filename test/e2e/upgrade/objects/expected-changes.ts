@@ -12,6 +12,8 @@ export const RAISE_CHANGES: readonly RegExp[] = [
   /^added record (?:settings \S*image_retention|settingsRevisions) ?/,
   /^added record (?:instances|elasticClusters) .* isIpv4Only: true$/,
   /^added record (?:replicaSets|configVersions \S+ replicaSets) .* isSingleByChoice: true$/,
+  // A port that an earlier version may have chosen becomes private.
+  /^added record (?:replicaSets|configVersions \S+ replicaSets) .* isPortPrivate: true$/,
   // An instance's owner becomes a field.
   /^removed record instances .* metadata: \{(?:"elastic_node":"[\da-f-]+")?\}$/,
   /^added record instances .* owner:/,

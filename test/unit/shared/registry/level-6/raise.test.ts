@@ -14,6 +14,9 @@ import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { raiseTo, withOlderHosts } from "#test/support/level-6-log.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
+import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
+import { rewriteReplicaSets } from "#shared/registry/level-6/rewrite-replica-sets.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 
 /** Applies a command that only the frozen rules have. */
 const old = (log: RegistryLog, command: object) => log.must(command as Command);
@@ -112,8 +115,8 @@ describe("a scaling group from 0.4.0", () => {
 });
 
 /** Returns a cluster of 0.4.0 with sharding, and a managed Tarantool. */
-function withShard(): RegistryLog {
-  const log = withOlderHosts(1, 4);
+function withShard({ level = 4, ...settings }: { level?: number; port?: number } = {}): RegistryLog {
+  const log = withOlderHosts(1, level);
   log.must({ type: "zone.create", name: "zone" });
   log.must({
     type: "member.update",
@@ -121,7 +124,13 @@ function withShard(): RegistryLog {
     engines: [{ uuid: "a", name: "a", engine: "tarantool" }],
   });
   log.must({ type: "node.register", uuid: "a", zone_id: 1, uri: "a:3301", cfg: {} });
-  log.must({ type: "replicaset.create", uuid: SET, copies: 1, nodes: [{ uuid: "a", master: true }] });
+  log.must({
+    type: "replicaset.create",
+    uuid: SET,
+    copies: 1,
+    nodes: [{ uuid: "a", master: true }],
+    ...settings,
+  });
   log.must({ type: "sharding.set", bucket_count: 100 });
   log.must({ type: "config.apply" });
   return log;
@@ -135,6 +144,38 @@ test("a managed database that was a shard without asking stays one at every leve
   }
   expect(shardsOf(raised(log).state)).toMatchObject([{ uuid: SET, sharding: "shard" }]);
   expect(log.state.replicaSets.get(SET)).toMatchObject({ sharding: "shard" });
+});
+
+describe("a database's port", () => {
+  const privatePorts = ({ state }: RegistryLog) => [
+    privatePortsOf(state.replicaSets.values()),
+    privatePortsOf(appliedConfiguration(state)?.replicaSets ?? []),
+  ];
+
+  test("becomes private if an earlier version may have chosen it", () => {
+    expect(privatePorts(raised(withShard({ level: 5, port: 10_000 })))).toEqual([[10_000], [10_000]]);
+  });
+
+  test.each([
+    { level: 5, port: 6379 },
+    { level: 5, port: 12_000 },
+    { level: 6, port: 10_000 },
+  ])("stays published if it was named: %j", (database) => {
+    expect(privatePorts(raised(withShard(database)))).toEqual([[], []]);
+  });
+
+  test.each([
+    [0, [10_000]],
+    [1, []],
+  ])("of a database created %i ms after an older cluster reached level 6 is private: %j", (ms, ports) => {
+    const log = withShard({ level: 5, port: 10_000 });
+    raiseTo(log, 6);
+    const { state } = log;
+    Object.assign(state.cluster ?? {}, { openPortsUntil: 5000 });
+    state.masters.set(SET, { history: [{ event: "elected", at: 5000 + ms }] } as never);
+    rewriteReplicaSets(state);
+    expect(privatePorts(log)).toEqual([ports, ports]);
+  });
 });
 
 test.each([
