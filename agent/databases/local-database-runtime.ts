@@ -286,17 +286,21 @@ export class Database implements AsyncDisposable {
     const { copies } = this.#reinitializer;
     const backup = backups?.backupStatusOf(this.uuid);
     const isOlder = installed !== null && report !== null && report.version !== installed;
+    const fault = this.#accessError ?? (await this.#exitReason.describe());
+    const election =
+      fault === null
+        ? describeBlockedElection(this.#registry.state, this.uuid, {
+            dataBytes: report?.dataBytes,
+            generation: this.#localState.current.generation,
+            until: report?.dataAt === undefined ? undefined : new Date(report.dataAt).toISOString(),
+          })
+        : null;
     return {
       uuid: this.uuid,
       applied: applied ?? this.#sharder?.applied ?? null,
       error: truncate(
-        this.#accessError ??
-          (await this.#exitReason.describe()) ??
-          describeBlockedElection(this.#registry.state, this.uuid, {
-            dataBytes: report?.dataBytes,
-            generation: this.#localState.current.generation,
-            until: report?.dataAt === undefined ? undefined : new Date(report.dataAt).toISOString(),
-          }) ??
+        fault ??
+          (election && `${election.awaits}; ${election.advice}`) ??
           error ??
           describeNewerPrimary(
             this.kind,
@@ -308,6 +312,7 @@ export class Database implements AsyncDisposable {
           this.#sharder?.error ??
           null,
       ),
+      ...(election && { awaits: election.awaits.slice(0, TEXT_CHARS_MAX) }),
       report,
       ...(isOlder ? { installed } : {}),
       ...(this.#isolationRestarter.needsIsolation ? { beside: true } : {}),

@@ -170,6 +170,7 @@ export class InstanceReconciler implements AsyncDisposable {
       ...(port === undefined ? {} : { port }),
       ...(furtherPorts && { furtherPorts }),
       ...(this.#steps.lastExit === null ? {} : { end: this.#steps.lastExit }),
+      ...(state === "failed" && !outcome.hasRun && { hasFailedToStart: true as const }),
       ...(lost.length === 0 ? {} : { lost: [...lost] }),
       ...(isHeld && { isHeld }),
       ...(exposure && { exposure: exposure.slice(0, INSTANCE_WHY_CHARS_MAX) }),

@@ -1,5 +1,4 @@
 import type { ErrorFacts, ErrorKind, Refusal } from "./kinds.ts";
-import { displayPhrase } from "./registry-phrases.ts";
 
 /**
  * An expected failure, reported in the error format of the caller's API dialect. Any other exception is a bug and
@@ -136,7 +135,7 @@ const MESSAGES: MessageFormatters = {
   instance_marked: ({ instance, wanted: desired, what }) =>
     `cannot ${what} the instance ${instance} while its desired state is ${desired}`,
   no_host_fits: ({ instance, reasons }) =>
-    `no host can run the instance ${instance}${reasons.length === 0 ? "" : `: ${reasons.map(displayPhrase).join("; ")}`}`,
+    `no host can run the instance ${instance}${reasons.length === 0 ? "" : `: ${reasons.join("; ")}`}`,
   network_exists: ({ name }) => `the network ${name} already exists`,
   network_not_found: ({ network }) => `the network ${network} does not exist`,
   network_in_use: ({ network, by }) => `the network ${network} is still in use by ${by.join(", ")}`,
@@ -160,13 +159,6 @@ const MESSAGES: MessageFormatters = {
   limit_reached: ({ what, limit }) => `the limit is ${limit} ${what}; remove some first`,
 };
 
-/** The facts that hold prose rather than names. */
-const PHRASE_FACTS: ReadonlySet<string> = new Set(["what", "reason", "rule"]);
-
 function describe<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): string {
-  const displayed = Object.entries(facts).map(([name, value]: [string, unknown]) => [
-    name,
-    PHRASE_FACTS.has(name) && typeof value === "string" ? displayPhrase(value) : value,
-  ]);
-  return MESSAGES[kind](Object.fromEntries(displayed) as ErrorFacts[K]);
+  return MESSAGES[kind](facts);
 }

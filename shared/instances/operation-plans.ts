@@ -323,7 +323,7 @@ export function recreateDisks(
   const { uuid, name, wanted: desired, disks } = instance;
   const host = hostOf(view, instance);
   if (desired === "up") {
-    const what = "recreate disks";
+    const what = "recreate the disks of";
     return failedPlan({ kind: "instance_marked", facts: { instance: name, wanted: desired, what } });
   }
   if (hasLocalDisks(instance) && !hasUnreplicatedData(instance) && !hasLostDisks(view.registry, instance)) {

@@ -1,4 +1,3 @@
-import { withoutForceAdvice } from "#shared/databases/ha/blocked-election-message.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -45,7 +44,7 @@ export function observedSets(context: Pick<IssueContext, "registry" | "membershi
       const { peer, engine } = location;
       const hostIssues = (reported.get(peer) ?? [])
         .filter(({ of }) => of === uuid)
-        .map((one) => ({ ...one, why: withHostNames(registry, withoutForceAdvice(one.why)) }));
+        .map((one) => ({ ...one, why: withHostNames(registry, one.why) }));
       const host = nameOf(registry, peer);
       return [{ node, engine, peer, host, isReachable: isResponding(membership.view(peer)), hostIssues }];
     });

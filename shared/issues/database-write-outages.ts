@@ -120,7 +120,7 @@ function missingPrimary(context: IssueContext, setInfo: SetInfo): DetectedIssue 
   const last = replicas.find(({ node }) => node.uuid === (record?.node ?? record?.former));
   const isLastLost = last !== undefined && lost.includes(last);
   const explanation =
-    problems.find(({ why }) => why.includes("waits")) ?? problems.find(({ why }) => why !== "");
+    problems.find(({ cause }) => cause === "election") ?? problems.find(({ why }) => why !== "");
   const issue = {
     ...about(setInfo),
     kind: "database_no_writer",

@@ -64,7 +64,7 @@ function failoverIssues(
 function replicaIssues(context: IssueContext, setInfo: SetInfo, isWritable: boolean): DetectedIssue[] {
   const { set, name, cliName, replicas, primary } = setInfo;
   return replicas.flatMap((replica) =>
-    replica.hostIssues.flatMap(({ kind, why, since }): DetectedIssue[] => {
+    replica.hostIssues.flatMap(({ kind, why, cause, since }): DetectedIssue[] => {
       const { host, node, peer } = replica;
       const about = { subject: `${name} on ${host}`, hosts: [host], since };
       const because = why === "" ? "" : `: ${why}`;
@@ -93,7 +93,8 @@ function replicaIssues(context: IssueContext, setInfo: SetInfo, isWritable: bool
             }),
           },
         ];
-      if (kind === "database_full") return [{ ...about, kind, ...describeFull(name, set, replica, why) }];
+      if (kind === "database_full")
+        return [{ ...about, kind, ...describeFull(name, set, replica, { why, cause }) }];
       // During an outage, the remaining replica issues are only symptoms.
       if (!isWritable && !mayResync) return [];
       if (kind === "database_adrift")
@@ -166,7 +167,12 @@ function ignoredOptionIssues({ set, name, cliName, replicas }: SetInfo): Detecte
   ];
 }
 
-function describeFull(name: string, { uuid }: ReplicaSet, { node, engine, host }: ReplicaInfo, why: string) {
+function describeFull(
+  name: string,
+  { uuid }: ReplicaSet,
+  { node, engine, host }: ReplicaInfo,
+  { why, cause }: { readonly why: string; readonly cause: string | undefined },
+) {
   const { option, defaultBytes } = ENGINES[engine].memory;
   const limit = parseMemorySize(node.cfg[option]) ?? defaultBytes ?? 0;
   const issue = ENGINES[engine].hasStorageFields
@@ -179,7 +185,7 @@ function describeFull(name: string, { uuid }: ReplicaSet, { node, engine, host }
         summary: `Database ${name} refuses writes on ${host}: ${why}`,
         meaning: "Applications can only read and delete data.",
       };
-  if (limit === 0 || !/memory/.test(why))
+  if (limit === 0 || cause !== "memory")
     return {
       ...issue,
       remedy: `Free up space on ${host}, or switch over to another replica:`,

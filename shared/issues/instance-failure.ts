@@ -9,7 +9,7 @@ export function isFailing(
   { instance, host, report }: InstanceView,
 ): boolean {
   if (instance.wanted !== "up" || host === null || report === null) return false;
-  if (report.state === "failed") return failureCauseOf({ why: report.why, end: report.end }) !== "reboot";
+  if (report.state === "failed") return failureCauseOf(report) !== "reboot";
   const issues = hostIssuesAt(view, host.peer);
   return issues.some(({ kind, of }) => kind === "instance_failing" && of === instanceRunId(instance));
 }

@@ -32,6 +32,7 @@ export interface IssueObservation {
   readonly kind: HostIssueKind;
   readonly of: string;
   readonly why: string;
+  readonly cause?: "memory" | "election";
   readonly since?: number;
 }
 
@@ -96,9 +97,10 @@ export function withStartTimes(
   now: number,
 ): HostIssue[] {
   const starts = new Map(before.map((one) => [keyOf(one), one.since]));
-  return seen.slice(0, ISSUES_PER_HOST_MAX).map(({ kind, of, why, since = now }) => ({
+  return seen.slice(0, ISSUES_PER_HOST_MAX).map(({ kind, of, why, cause, since = now }) => ({
     kind,
     of,
+    ...(cause && { cause }),
     // A running count of seconds is dropped, because every change is gossiped.
     why: why
       .replace(/ for \d+ s\b/, "")

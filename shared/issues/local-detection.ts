@@ -166,14 +166,16 @@ function isEmptyAndVacant(
 function databaseIssueOf(
   registry: Readonly<RegistryState>,
   set: ReplicaSet,
-  { uuid, report, error }: EngineStatus,
+  { uuid, report, error, awaits }: EngineStatus,
 ): Omit<IssueObservation, "of"> | null {
-  if (report === null) return { kind: "database_down", why: error ?? "" };
+  // An issue omits the advice to force a promotion, which may be stale by the time it is read.
+  const obstacle = awaits === undefined ? { why: error ?? "" } : { why: awaits, cause: "election" as const };
+  if (report === null) return { kind: "database_down", ...obstacle };
   if (report.takesWrites && report.refuses !== undefined)
-    return { kind: "database_full", why: report.refuses };
+    return { kind: "database_full", why: report.refuses, ...(report.isMemoryFull && { cause: "memory" }) };
   const { node: primary = null, begun = false } = registry.masters.get(set.uuid) ?? {};
   if (begun && set.source === undefined) {
-    if (primary === null) return { kind: "database_unwritable", why: error ?? "" };
+    if (primary === null) return { kind: "database_unwritable", ...obstacle };
     const refusal = primary === uuid ? whyNotWritable(registry, set, report) : null;
     if (refusal !== null)
       return { kind: "database_unwritable", why: (report.takesWrites ? null : error) ?? refusal };
@@ -187,7 +189,7 @@ function databaseIssueOf(
     if (report.diverged === true || (link?.error !== null && !isSyncing))
       return { kind: "database_adrift", why: error ?? link?.error ?? "" };
   }
-  const why = error ?? describeOverflow(report) ?? report.warning;
+  const why = awaits ?? error ?? describeOverflow(report) ?? report.warning;
   return why === undefined ? null : { kind: "database_faulty", why };
 }
 
@@ -197,14 +199,8 @@ export function instanceRunId({ uuid, started, restarted }: Instance): string {
 }
 
 /** Returns what last stopped an instance: its own exit, its host's reboot, or a start that failed. */
-export function failureCauseOf({
-  why,
-  end,
-}: {
-  readonly why: string;
-  readonly end: InstanceReport["end"];
-}): "exit" | "reboot" | "start" {
-  if (end === undefined || (why !== "" && !why.startsWith(end.why))) return "start";
+export function failureCauseOf({ end, hasFailedToStart }: InstanceReport): "exit" | "reboot" | "start" {
+  if (end === undefined || hasFailedToStart) return "start";
   return end.why === HOST_RESTARTED ? "reboot" : "exit";
 }
 
@@ -212,9 +208,10 @@ export function detectInstanceIssues(
   { instances }: Pick<RegistryState, "instances">,
   reports: readonly InstanceReport[],
 ): IssueObservation[] {
-  return reports.flatMap(({ uuid, state, why, end }): IssueObservation[] => {
+  return reports.flatMap((report): IssueObservation[] => {
+    const { uuid, state } = report;
     const instance = instances.get(uuid);
-    const cause = failureCauseOf({ why, end });
+    const cause = failureCauseOf(report);
     return instance?.wanted === "up" && state === "failed" && cause !== "reboot"
       ? [{ kind: "instance_failing", of: instanceRunId(instance), why: cause === "exit" ? EXITED : "" }]
       : [];

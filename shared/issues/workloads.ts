@@ -56,43 +56,42 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
       kind === "instance_failing" ? [[of, since]] : [],
     ),
   );
-  return (report?.instances?.instances ?? []).flatMap(
-    ({ uuid, state, why, end, lost = [] }): DetectedIssue[] => {
-      const instance = context.registry.instances.get(uuid);
-      if (instance?.host !== peer || instance.wanted !== "up") return [];
-      const { name } = instance;
-      const cliName = cliNameOrId(name, uuid);
-      const since = failing.get(instanceRunId(instance)) ?? null;
-      const about = { subject: name, hosts: [host], since };
-      if (lost.length > 0)
-        return [
-          {
-            ...about,
-            kind: "instance_disks_lost",
-            summary: `Disks of instance ${name} are missing on ${host}`,
-            meaning: "The instance cannot start without its disks.",
-            ...lostDisksRemedy(context, instance, peer),
-          },
-        ];
-      if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
-      const cause = failureCauseOf({ why, end });
-      if (cause === "reboot") return [];
-      // After an exit, `why` is the cause followed by the instance's last line of output. Show only the cause.
-      const hasExited = cause === "exit";
-      const reason = hasExited ? (end?.why ?? "") : withHostNames(context.registry, why);
+  return (report?.instances?.instances ?? []).flatMap((reported): DetectedIssue[] => {
+    const { uuid, state, why, end, lost = [] } = reported;
+    const instance = context.registry.instances.get(uuid);
+    if (instance?.host !== peer || instance.wanted !== "up") return [];
+    const { name } = instance;
+    const cliName = cliNameOrId(name, uuid);
+    const since = failing.get(instanceRunId(instance)) ?? null;
+    const about = { subject: name, hosts: [host], since };
+    if (lost.length > 0)
       return [
         {
           ...about,
-          kind: "instance_failing",
-          summary: `Instance ${name} on ${host} ${hasExited ? "is crash-looping" : "fails to start"}${reason === "" ? "" : `: ${reason}`}`,
-          meaning:
-            "The instance is unavailable. Its host keeps restarting it, with a backoff of up to one minute.",
-          remedy: `See \`muster logs ${cliName}\`. Fix the cause, then restart the instance:`,
-          ...restart(instance),
+          kind: "instance_disks_lost",
+          summary: `Disks of instance ${name} are missing on ${host}`,
+          meaning: "The instance cannot start without its disks.",
+          ...lostDisksRemedy(context, instance, peer),
         },
       ];
-    },
-  );
+    if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
+    const cause = failureCauseOf(reported);
+    if (cause === "reboot") return [];
+    // After an exit, `why` is the cause followed by the instance's last line of output. Show only the cause.
+    const hasExited = cause === "exit";
+    const reason = hasExited ? (end?.why ?? "") : withHostNames(context.registry, why);
+    return [
+      {
+        ...about,
+        kind: "instance_failing",
+        summary: `Instance ${name} on ${host} ${hasExited ? "is crash-looping" : "fails to start"}${reason === "" ? "" : `: ${reason}`}`,
+        meaning:
+          "The instance is unavailable. Its host keeps restarting it, with a backoff of up to one minute.",
+        remedy: `See \`muster logs ${cliName}\`. Fix the cause, then restart the instance:`,
+        ...restart(instance),
+      },
+    ];
+  });
 }
 
 function lostDisksRemedy(context: IssueContext, instance: Instance, host: MemberId) {

@@ -214,6 +214,8 @@ export const EngineStatus = Type.Object({
   applied: Nullable(Type.Integer({ minimum: 0 })),
   /** Why the node has not applied the newest configuration version. */
   error: Nullable(Text),
+  /** What the set's election waits for, if that is the `error`. */
+  awaits: Type.Optional(Text),
   /** The database's self-reported status. Null while it is unresponsive. */
   report: Nullable(AnyReport),
   /** The installed engine version, if it differs from the running one. */

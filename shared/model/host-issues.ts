@@ -9,6 +9,8 @@ export const HostIssue = Type.Object({
   /** The database, instance or directory that the issue affects. Empty for the agent itself. */
   of: Type.String({ maxLength: 4096 }),
   why: Type.String({ maxLength: HOST_ISSUE_CHARS_MAX }),
+  /** The cause, where a remedy depends on it. Newer agents may report further ones. */
+  cause: Type.Optional(Type.String({ maxLength: 64 })),
   /** When the issue started, in epoch milliseconds by the host's clock. */
   since: Type.Number(),
 });

@@ -160,6 +160,8 @@ export const InstanceReport = Type.Object({
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** The latest unrequested exit since the instance was last stopped, even if it runs again. */
   end: Type.Optional(InstanceExit),
+  /** Set if the instance is `failed` for another reason than `end`. */
+  hasFailedToStart: Type.Optional(Type.Literal(true)),
   /** Set while a job, such as an export, keeps the instance stopped to use its disks. */
   isHeld: Type.Optional(Type.Literal(true)),
   /** Uuids of disks that have gone missing. Absent if there are none. */

@@ -38,7 +38,7 @@ export function decodeCommand(data: string): Decoded {
   const envelope: Envelope = raw;
   const badCommand = (bad: BadField): Decoded => ({ kind: "bad_command", envelope, bad });
   const type = typeOf(envelope.command);
-  if (type === null) return badCommand({ field: "command.type", rule: "must be a text" });
+  if (type === null) return badCommand({ field: "command.type", rule: "must be a string" });
   const rule = ruleOf(type);
   if (rule === undefined) return { kind: "unknown", envelope, name: `the command ${JSON.stringify(type)}` };
   if (nestsDeeperThan(envelope.command, COMMAND_DEPTH_MAX))
@@ -68,7 +68,7 @@ function validateInnerCommands(outer: Command): BadField | null {
     const root = `command ${i} of the job`;
     const rule = ruleOf(command.type);
     if (rule === undefined || !mayBeInJob(command.type))
-      return { field: root, rule: "must be one that jobs may have" };
+      return { field: root, rule: "is not allowed in a job" };
     const validator = validatorOf(command.type, rule);
     if (!validator.Check(command)) return firstError(validator, command, root);
   }

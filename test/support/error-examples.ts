@@ -71,7 +71,7 @@ export const ERROR_EXAMPLES = {
   replicaset_not_found: { replicaset: "set-1" },
   replicaset_empty: {},
   node_not_in_replicaset: { node: "uuid-2", replicaset: "set-1" },
-  cfg_error: { where: "the uri of the node uuid-1", reason: "must be HOST:PORT, without a login" },
+  cfg_error: { where: "the uri of the node uuid-1", reason: "must be HOST:PORT, without credentials" },
   group_exists: { name: "web" },
   group_not_found: { group: "web" },
   group_in_use: { group: "web", members: ["db2", "db3"] },

@@ -59,8 +59,6 @@ const RETIRED_IN_PROSE: WordList = [
 
 /** Files whose strings are fixed by a protocol or a stored format, and the retired words that they may contain. */
 const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
-  // Reducers store their phrases in the registry; registry-phrases.ts translates them for display.
-  [/^shared\/(registry\/reducers\/|errors\/registry-phrases)/, /./],
   // Metrics are a released interface, including their help text.
   [/^agent\/telemetry\/metrics\//, /./],
   // The terms of Ganeti, Sentinel and the orchestrator.

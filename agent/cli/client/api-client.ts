@@ -232,8 +232,6 @@ function explainResponse(
       : `${url} does not accept these credentials`;
   const message =
     validOrNull(NativeError, json)?.error.message ?? validOrNull(BootstrapErrorBody, json)?.description;
-  if (status === 404 && message === `${path.split("?", 1)[0]} does not exist`)
-    return `${message}; the agent at ${url} may be too old for this command`;
   return message ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`;
 }
 

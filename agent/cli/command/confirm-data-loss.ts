@@ -125,9 +125,7 @@ function linesOf({ losses }: Losses): string {
 }
 
 /** Extracts the message from an error response of any API dialect. */
-function errorMessageOf({ status, json, text }: ApiResponse, { url }: Target): string {
-  if (status === 404 && text.includes(DRY_RUN_PATH))
-    return `the agent at ${url} is too old for a dry run of this command`;
+function errorMessageOf({ status, json }: ApiResponse, { url }: Target): string {
   const { error, message } = (json ?? {}) as {
     error?: { details?: string; message?: string };
     message?: string;

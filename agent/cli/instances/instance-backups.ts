@@ -42,15 +42,10 @@ export function instanceBackupCommands(instances: Command): void {
         await targetOf(options),
         nativeRequest("POST /instances/:instance/snapshot", { instance }),
       );
-      const [{ id = "", guest = "" } = {}] = (job.operations[0]?.result ?? []) as readonly Record<
-        string,
-        string
-      >[];
-      const notes = job.log
-        .map(({ text }) => text)
-        .filter(
-          (text) => (guest === "running" && text.includes("frozen")) || text.startsWith("writes paused"),
-        );
+      const [{ id = "", notes = [] } = {}] = (job.operations[0]?.result ?? []) as readonly {
+        readonly id?: string;
+        readonly notes?: readonly string[];
+      }[];
       print(options, job, () => [`saved ${instance} as ${id}`, ...notes].map(escapeControls).join("\n"));
     });
 

@@ -28,7 +28,7 @@ export interface VolumeCaptureDeps {
   readonly whileUndisturbed: <T>(uuid: string, work: () => Promise<T>) => Promise<T>;
 }
 
-interface Options extends Pick<SnapshotOptions, "signal" | "appendLog"> {
+interface Options extends Pick<SnapshotOptions, "signal" | "appendLog" | "addNote"> {
   /** The longest that writes may pause. */
   readonly pauseS: number;
 }
@@ -111,7 +111,7 @@ async function copyAtOneInstant(
   { drivers }: VolumeCaptureDeps,
   { uuid, kind }: Instance,
   { paths: { home }, catchUp, write }: Instant,
-  { signal, pauseS: seconds, appendLog }: Options,
+  { signal, pauseS: seconds, addNote }: Options,
 ): Promise<GuestState> {
   const isContainer = kind === "container";
   const packHome = () =>
@@ -132,7 +132,7 @@ async function copyAtOneInstant(
     ? await drivers.container.pauseWrites(uuid, { seconds, signal })
     : await drivers.process.pauseWrites(uuid, { seconds, signal, home });
   await catchUp();
-  appendLog(`writes paused for ${((await pause.finish(write)) / 1000).toFixed(2)} s`);
+  addNote(`writes paused for ${((await pause.finish(write)) / 1000).toFixed(2)} s`);
   return isContainer ? "frozen" : "running";
 }
 

@@ -67,7 +67,7 @@ type Deps = CaptureDeps &
 
 type Setting = BackupStoreSetting & { readonly dataDir: string };
 type Store = BackupStore<InstanceBackup>;
-type Request = Pick<HostTask, "signal" | "appendLog"> & Pick<InstanceBackup, "job">;
+type Request = Omit<SnapshotOptions, "onProgress"> & Pick<InstanceBackup, "job">;
 
 /** Backs up this host's instances to the backup store, and restores them. */
 export class InstanceBackups implements AsyncDisposable {
@@ -100,7 +100,8 @@ export class InstanceBackups implements AsyncDisposable {
         const backups = (await this.#scheduled(await this.#store, signal)).get(uuid);
         return newestUsableBackup(deps.registry.state, backups ?? [])?.at ?? null;
       },
-      backUp: (instance, signal) => this.#backUp(instance, { job: null, signal, appendLog: () => undefined }),
+      backUp: (instance, signal) =>
+        this.#backUp(instance, { job: null, signal, appendLog: () => undefined, addNote: () => undefined }),
       isPaused: () => this.#setting.isProvisional === true,
       prune: (signal) => this.#pruneOwn(signal),
     });
@@ -170,11 +171,16 @@ export class InstanceBackups implements AsyncDisposable {
     const { uuid } = parseOrBadRequest(InstanceParams, params);
     await this.schedule.interrupt(uuid, signal);
     const stored = (await (await this.#store).list(signal)).filter((one) => one.instance === uuid);
+    const notes: string[] = [];
+    const addNote = (line: string): void => {
+      notes.push(line);
+      appendLog(line);
+    };
     const { id, bytes, guest } =
       backupOfJob(registry.state, stored, job) ??
-      (await this.#backUp(requireInstance(registry, uuid), { job, signal, appendLog }));
+      (await this.#backUp(requireInstance(registry, uuid), { job, signal, appendLog, addNote }));
     this.schedule.refresh(uuid);
-    return { id, bytes, guest };
+    return { id, bytes, guest, ...(notes.length > 0 && { notes }) };
   }
 
   async #restore(task: HostTask): Promise<void> {
@@ -212,7 +218,10 @@ export class InstanceBackups implements AsyncDisposable {
     return this.#queue.add(() => this.#stageAndSave(instance, request));
   }
 
-  async #stageAndSave(instance: Instance, { job, signal, appendLog }: Request): Promise<InstanceBackup> {
+  async #stageAndSave(
+    instance: Instance,
+    { job, signal, appendLog, addNote }: Request,
+  ): Promise<InstanceBackup> {
     const { registry, transport, clock, log, storage } = this.#deps;
     const { uuid, name } = instance;
     signal.throwIfAborted();
@@ -234,7 +243,7 @@ export class InstanceBackups implements AsyncDisposable {
     await using staging = await makeStaging(home, 0o700);
     const { path: directory } = staging;
     const staged = await whileSpaceLasts(home, signal, async (guarded) => {
-      const options = { signal: guarded, appendLog, onProgress: progressLogger(clock, appendLog) };
+      const options = { signal: guarded, appendLog, addNote, onProgress: progressLogger(clock, appendLog) };
       const { files, ...contents } = await this.#capture(instance, directory, options);
       const plain: NewBackup<InstanceBackup> = { directory, files, manifest: { ...origin, ...contents } };
       return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, guarded);

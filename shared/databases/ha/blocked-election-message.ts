@@ -14,13 +14,6 @@ interface OwnData {
   readonly generation?: Generation | undefined;
 }
 
-const FORCE_ADVICE = "; to promote this replica";
-
-/** Removes the advice to force a promotion from a message that may be stale by the time it is read. */
-export function withoutForceAdvice(message: string): string {
-  return message.split(FORCE_ADVICE, 1)[0] ?? message;
-}
-
 /**
  * Explains which nodes with newer data an election is waiting for, what data this node has, and how to force its
  * promotion. Returns null if the set is not waiting or this node could be promoted now.
@@ -29,7 +22,7 @@ export function describeBlockedElection(
   state: Readonly<RegistryState>,
   uuid: string,
   { dataBytes, until, generation }: OwnData,
-): string | null {
+): { readonly awaits: string; readonly advice: string } | null {
   const applied = appliedConfiguration(state);
   if (applied === null) return null;
   const set = applied.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid && !node.off));
@@ -50,7 +43,10 @@ export function describeBlockedElection(
     const awaited = losesPositionOnCrash
       ? `for its last primary ${nameOf(last)}, or until ${enough} that have not restarted`
       : `until ${enough}`;
-    return `the replica set waits ${awaited} report their position, because each write is stored on ${holders} replicas${FORCE_ADVICE} and lose any writes it lacks, run \`${command}\``;
+    return {
+      awaits: `the replica set waits ${awaited} report their position, because each write is stored on ${holders} replicas`,
+      advice: `to promote this replica and lose any writes it lacks, run \`${command}\``,
+    };
   }
   if (primary.synced === undefined) return null;
   const newer = [...new Set([...(primary.former === null ? [] : [primary.former]), ...primary.synced])];
@@ -61,5 +57,8 @@ export function describeBlockedElection(
   ];
   const own = facts.length === 0 ? "" : ` (${facts.join(", ")})`;
   const last = newer.map(nameOf).join(" and ");
-  return `the replica set waits for the newer data on ${last}${FORCE_ADVICE}${own} and lose the newer writes, run \`${command}\``;
+  return {
+    awaits: `the replica set waits for the newer data on ${last}`,
+    advice: `to promote this replica${own} and lose the newer writes, run \`${command}\``,
+  };
 }

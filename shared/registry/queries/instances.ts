@@ -64,7 +64,7 @@ export function missingReplicaReason(instance: Instance, peer: MemberId): string
   const { diskTemplate, made, replica } = instance;
   if (!DISK_TEMPLATES[diskTemplate].isMirrored || !made || peer === diskOwnerOf(instance)) return null;
   if (replica?.host !== peer) return "has no replica of its disks";
-  return replica.state === "behind" ? "has a replica that is behind" : null;
+  return replica.state === "behind" ? "has only an outdated replica of its disks" : null;
 }
 
 export function hasUnreplicatedData(instance: Instance): boolean {

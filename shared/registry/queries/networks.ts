@@ -109,7 +109,7 @@ export function validateNetwork(
 ): string | null {
   const { subnet, gateway, reserved, macPrefix } = network;
   const found = subnetOf(subnet);
-  if (found === null) return `${subnet} is no IPv4 network such as 192.0.2.0/24`;
+  if (found === null) return `${subnet} is not an IPv4 subnet such as 192.0.2.0/24`;
   if (found.size < ADDRESSES_MIN) return `${subnet} is too small; it must be a /30 at least`;
   if (found.size > ADDRESSES_MAX) return `${subnet} is too big; it may be a /16 at most`;
   const outside = [...(gateway === null ? [] : [gateway]), ...reserved].find(
@@ -117,7 +117,7 @@ export function validateNetwork(
   );
   if (outside !== undefined) return `${subnet} does not contain ${outside}`;
   if (macPrefix !== null && !/^(?:[\da-f]{2}:){2}[\da-f]{2}$/.test(macPrefix))
-    return `${macPrefix} is not the beginning of a hardware address, such as aa:00:01`;
+    return `${macPrefix} is not a MAC address prefix, such as aa:00:01`;
   return null;
 }
 

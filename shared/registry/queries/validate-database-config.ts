@@ -33,9 +33,9 @@ function validateNodes({ nodes, replicaSets, routers }: Configuration): Validati
   for (const uuid of used) {
     const where = `the uri of the node ${uuid}`;
     const uri = byUuid.get(uuid)?.uri ?? "";
-    if (!isAddress(uri)) return { where, reason: "must be HOST:PORT, without a login" };
+    if (!isAddress(uri)) return { where, reason: "must be HOST:PORT, without credentials" };
     const holder = holders.get(uri) ?? uuid;
-    if (holder !== uuid) return { where, reason: `is also that of the node ${holder}` };
+    if (holder !== uuid) return { where, reason: `is already used by node ${holder}` };
     holders.set(uri, uuid);
   }
   return null;
@@ -59,7 +59,10 @@ function validateSets(
       return { where, reason: `${one[1]} is a ${one[0]} and ${other[1]} a ${other[0]}` };
     }
     if ([...kinds.keys()].some((kind) => ENGINES[kind].storesSetUuid) && !UUID.test(uuid)) {
-      return { where, reason: "Tarantool wants a UUID for its name; create the set without one to get one" };
+      return {
+        where,
+        reason: "Tarantool requires a UUID as the set's ID; omit the ID to have one generated",
+      };
     }
   }
   return null;

@@ -23,7 +23,10 @@ const set = rule(
     const { cluster } = state;
     if (cluster === null) return refuse("not_in_cluster", {});
     if (former !== undefined && (cluster.authority?.key ?? null) !== former)
-      return refuse("change_refused", { what: "change the authority", reason: "it has changed meanwhile" });
+      return refuse("change_refused", {
+        what: "change the CA",
+        reason: "it was modified concurrently; try again",
+      });
     const isForAll = forAll ?? cluster.authority?.forAll;
     const { nextAuthority: _next, formerAuthority: _former, ...alone } = cluster;
     return store(state, {
@@ -56,7 +59,8 @@ const switchOver = rule({ certificate: Chain }, (state, { certificate }, { at })
   if (state.cluster?.authority === undefined) return refuse("not_found", { what: "the cluster CA" });
   const { authority } = state.cluster;
   const { nextAuthority: next, ...cluster } = state.cluster;
-  if (next?.certificate !== certificate) return refusal("switch to the next CA", "it has changed meanwhile");
+  if (next?.certificate !== certificate)
+    return refusal("switch to the next CA", "it was modified concurrently; try again");
   return store(state, {
     ...cluster,
     authority: { ...authority, certificate, key: next.key },
@@ -74,7 +78,7 @@ const cancel = rule({}, (state) => {
 /** Forgets the former CA, if it is still the one that was replaced at `replaced_at`. */
 const retire = rule({ replaced_at: Timestamp }, (state, { replaced_at }) => {
   if (state.cluster?.formerAuthority?.replacedAt !== replaced_at)
-    return refusal("retire the former CA", "it has changed meanwhile");
+    return refusal("retire the former CA", "it was modified concurrently; try again");
   const { formerAuthority: _former, ...cluster } = state.cluster;
   return store(state, cluster);
 });

@@ -193,7 +193,7 @@ function checkChange(
   draft: DraftChange,
 ): Refused | null {
   if (after === undefined) return null;
-  if (new Set(nodes.map(uuidOf)).size < nodes.length) return invalidSet("a node is named twice");
+  if (new Set(nodes.map(uuidOf)).size < nodes.length) return invalidSet("a node is listed twice");
   const sets = [...applied.replicaSets, ...state.replicaSets.values()];
   for (const { uuid: node } of nodes) {
     const rivals = hasNode(before, node) ? applied.replicaSets : sets;
@@ -206,7 +206,7 @@ function checkChange(
   if ([...nodes, ...draft.nodes].some(({ cfg }) => canonicalCfg(cfg) === null)) return CFG_TOO_LARGE;
   for (const set of [after, draft.set ?? after]) {
     if (patch.port !== undefined && patch.port === set.readPort)
-      return refuse("bad_request", { field: "port", rule: "is that of a replica set" });
+      return refuse("bad_request", { field: "port", rule: "is already used by a replica set" });
     const refused = checkSettings(state, set, patch, sets);
     if (refused !== null) return refused;
   }

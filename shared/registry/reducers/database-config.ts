@@ -91,7 +91,7 @@ const Included = Type.Optional(Type.Array(Uuid, { maxItems: NODES_MAX }));
 /** Rolls back to an older version by staging and republishing it. The bucket count stays that of the existing data. */
 const restoreConfig = rule({ version: Count, included: Included }, (state, { version, included }, { at }) => {
   const existing = state.configVersions.get(version);
-  if (existing === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
+  if (existing === undefined) return refuse("not_found", { what: `topology version ${version}` });
   const appliedBuckets = appliedConfiguration(state)?.buckets;
   const target =
     included === undefined

@@ -16,7 +16,7 @@ const useKey = rule(
     const existing = loginKeyOf(state);
     // Two leaders may each have generated a login encryption key; only the first is activated.
     if ((existing?.id ?? null) !== instead_of)
-      return refuse("precondition_failed", { what: "the key for logins" });
+      return refuse("precondition_failed", { what: "the encryption key for database credentials" });
     const hadNodes = state.topicVersions.nodes > 0;
     state.loginKeys.clear();
     state.loginKeys.set(id, { id, asOf: as_of, clearUntil: existing?.clearUntil ?? (hadNodes ? index : 0) });

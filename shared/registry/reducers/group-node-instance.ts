@@ -164,7 +164,7 @@ function newNics(
   return nics;
 }
 
-/** Describes a refused `instance.create`. The node's record stores the text, so it must be equal in all versions. */
+/** Describes a refused `instance.create`. The node's record stores the text, so it is part of the rules. */
 export function storedReasonOf({ kind, facts }: Refusal): string {
   if (kind === "bad_request") return `${facts.field}: ${facts.rule}`;
   if (kind === "instance_exists") return `the instance ${facts.instance} already exists`;

@@ -322,7 +322,7 @@ function validateNewNode(
   if (!profiles.has(profile)) return refuse("not_found", { what: `the profile ${profile}` });
   if (groupNodes.has(id)) return refuse("elastic_refused", { reason: `There is a node ${id} already.` });
   if (groupNodes.size >= ALL_GROUP_NODES_MAX)
-    return refuse("limit_reached", { what: "nodes of elastic clusters", limit: ALL_GROUP_NODES_MAX });
+    return refuse("limit_reached", { what: "instances in all scaling groups", limit: ALL_GROUP_NODES_MAX });
   return checkFreeFormSize({ metadata });
 }
 

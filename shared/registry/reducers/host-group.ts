@@ -35,7 +35,7 @@ const createGroup = rule(
     const holder = groupNamed(state, name);
     if (holder !== undefined) return refuse("group_exists", { name, uuid: holder.uuid });
     if (state.groups.size >= GROUPS_MAX) {
-      return refuse("limit_reached", { what: "node groups", limit: GROUPS_MAX });
+      return refuse("limit_reached", { what: "host groups", limit: GROUPS_MAX });
     }
     const error = validateGroupPolicy(state, own.instance_policy);
     if (error !== null) return error;

@@ -24,7 +24,7 @@ const mirror = rule({ uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state,
   if (migration !== undefined) return refused("it is being migrated");
   const { replica: _before, ...unmirrored } = { ...existing, next: null };
   if (to === null) return putInstance(state, unmirrored, entry);
-  if (existing.host === null) return refused("it is changing its host");
+  if (existing.host === null) return refused("the instance is moving to another host");
   if (existing.host === to) return refused(`it is on ${nameOf(state, to)} itself`);
   const mirrored = { ...unmirrored, replica: newReplica(to, entry) };
   return checkHostInService(state, name, to) ?? putInstance(state, mirrored, entry);

@@ -23,10 +23,10 @@ const migrate = rule({ uuid: Uuid, to: Peer }, (state, { uuid, to }, entry) => {
   if (existing === undefined) return instanceNotFound(uuid);
   const { name, kind, wanted: desired, host, source, migration } = existing;
   const refused = (reason: string) => refuse("change_refused", { what: `migrate ${name}`, reason });
-  if (!INSTANCE_KINDS[kind].isVm) return refused("only virtual machines move while they run");
-  if (desired !== "up" || host === null || source !== null) return refused("it does not run");
+  if (!INSTANCE_KINDS[kind].isVm) return refused("only virtual machines support live migration");
+  if (desired !== "up" || host === null || source !== null) return refused("the instance is not running");
   if (migration !== undefined) return refused("it is being migrated");
-  if (host === to) return refused("it is there already");
+  if (host === to) return refused("the instance is already on that host");
   const migrating = { ...existing, migration: { to, index: entry.index } };
   return checkCanMoveTo(state, existing, to) ?? putInstance(state, migrating, entry);
 });

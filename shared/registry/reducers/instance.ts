@@ -124,7 +124,7 @@ export function addInstance(
   const hostError = host === null ? null : checkHostInService(state, name, host);
   if (hostError !== null) return hostError;
   if (host !== null && spec.memory.max + memoryOn(state, host) > (memory_room ?? Infinity)) {
-    const reason = `${nameOf(state, host)} has been given other instances meanwhile`;
+    const reason = `${nameOf(state, host)} no longer has enough free memory`;
     return refuse("no_host_fits", { instance: name, reasons: [reason] });
   }
   const { index, at } = entry;
@@ -212,7 +212,7 @@ const change = rule(
     for (const { uuid: disk, size } of existing.disks) {
       const updatedDisk = next.disks.find((one) => one.uuid === disk);
       const isInUse = existing.wanted === "up" && !INSTANCE_KINDS[existing.kind].isVm;
-      if (updatedDisk === undefined && isInUse) return desiredStateConflict(existing, "take a disk from");
+      if (updatedDisk === undefined && isInUse) return desiredStateConflict(existing, "remove a disk from");
       if (updatedDisk !== undefined && updatedDisk.size < size)
         return refuse("change_refused", {
           what: `shrink a disk of ${existing.name}`,
@@ -483,15 +483,15 @@ function validateInstance(
   before?: Instance["disks"],
 ) {
   if (![uuid, ...disks.map((disk) => disk.uuid)].every((one) => PLAIN_UUID.test(one)))
-    return refuse("bad_request", { field: "uuid", rule: "must be of letters, digits, _ and -" });
+    return refuse("bad_request", { field: "uuid", rule: "may contain only letters, digits, _ and -" });
   const cpuRule = whyInvalidVcpus(kind, vcpus);
   if (cpuRule !== null) return refuse("bad_request", { field: "vcpus", rule: cpuRule });
   if (memory.min > memory.max)
     return refuse("bad_request", { field: "memory", rule: "the minimum must not be above the maximum" });
   if (!DISK_TEMPLATES[diskTemplate].hasDisks && disks.length > 0)
-    return refuse("bad_request", { field: "disks", rule: "a diskless instance has none" });
+    return refuse("bad_request", { field: "disks", rule: "must be empty for a diskless instance" });
   if (new Set(disks.map(({ uuid }) => uuid)).size < disks.length)
-    return refuse("bad_request", { field: "disks", rule: "each needs a uuid of its own" });
+    return refuse("bad_request", { field: "disks", rule: "every disk must have a unique UUID" });
   const rule = whyInvalidVolumes({ kind, disks }, before);
   return rule === null ? null : refuse("bad_request", { field: "disks", rule });
 }
@@ -544,6 +544,6 @@ function desiredStateConflict({ name, wanted: desired }: Instance, what: string)
 }
 
 export function staleInstance(uuid: string): Refused {
-  const reason = "it has changed since";
-  return refuse("change_refused", { what: `say who runs the instance ${uuid}`, reason });
+  const reason = "it was modified concurrently; try again";
+  return refuse("change_refused", { what: `assign a host to instance ${uuid}`, reason });
 }

@@ -187,7 +187,7 @@ function collectTaskOutcomes(state: RegistryState, job: Job, step: HostsStep): S
   if (tasks.some(({ outcome }) => outcome === null)) return { kind: "waits", step: { ...step, tasks } };
   const bad = step.lenient === true ? null : tasks.find(({ outcome }) => outcome?.ok === false)?.outcome;
   if (bad?.ok === false)
-    return { kind: "failed", error: bad.error ?? jobAbandonedError(job, "a host has given it up") };
+    return { kind: "failed", error: bad.error ?? jobAbandonedError(job, "a host aborted its task") };
   return { kind: "done", result: tasks.map(({ outcome }) => (outcome?.ok === true ? outcome.result : null)) };
 }
 

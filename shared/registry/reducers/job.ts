@@ -134,7 +134,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     const { id } = job;
     const tooLarge = checkJobSize(job);
     if (tooLarge !== null && !finishesOnSubmit(state, job)) return tooLarge;
-    if (liveJobCount(state) >= JOBS_LIVE_MAX) return refuse("overloaded", { what: "the queue of jobs" });
+    if (liveJobCount(state) >= JOBS_LIVE_MAX) return refuse("overloaded", { what: "the job queue" });
     const context: JobContext = { state, entry, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
     evictFinishedJobs(context);
     state.nextJobId += 1;
@@ -172,7 +172,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     },
     (state, { id, turn, task, log = [], outcome, ran }, entry) => {
       if (outcome !== undefined && JSON.stringify(outcome).length > JOB_RESPONSE_CHARS_MAX)
-        return refuse("too_large", { what: "the answer", limit_bytes: JOB_RESPONSE_CHARS_MAX });
+        return refuse("too_large", { what: "the task result", limit_bytes: JOB_RESPONSE_CHARS_MAX });
       const job = state.jobs.get(id);
       const step = job?.turn === turn ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "hosts" || step.tasks[task]?.outcome !== null) return done([]);
@@ -372,9 +372,7 @@ function jobCharsMax(json: string): number {
 function checkJobSize(value: object): Refused | null {
   const json = JSON.stringify(value);
   const limit = json.length <= JOB_CHARS_MAX ? JOB_CHARS_MAX : jobCharsMax(json);
-  return json.length <= limit
-    ? null
-    : refuse("too_large", { what: "a job that has to wait", limit_bytes: limit });
+  return json.length <= limit ? null : refuse("too_large", { what: "the queued job", limit_bytes: limit });
 }
 
 function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
@@ -382,7 +380,7 @@ function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
   if (refused !== null) return refused;
   return JSON.stringify(steps).length <= JOB_PLAN_CHARS_MAX
     ? null
-    : refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_PLAN_CHARS_MAX });
+    : refuse("too_large", { what: "the queued job", limit_bytes: JOB_PLAN_CHARS_MAX });
 }
 
 function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
@@ -392,7 +390,7 @@ function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
   if (step.do === "pause" || (step.do === "until" && step.lenient === true))
     return withoutStep(endPhase(job, entry.at));
   if (step.do !== "hosts") {
-    const error = jobAbandonedError(job, "what it waited for has not come about in time", "timed_out");
+    const error = jobAbandonedError(job, "a step timed out", "timed_out");
     return abort(context, job, opIndex, error);
   }
   const timeoutOutcome = (peer: MemberId): TaskOutcome => {

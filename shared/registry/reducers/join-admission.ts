@@ -106,11 +106,11 @@ function findReplaceableMember(
   uid: number,
 ): Member | Refused {
   const wrong = (rule: string): Refused => refuse("config_error", { field: "node.identity.uid", rule });
-  if (existing !== undefined) return wrong(`this host is the node ${existing.uid} of the cluster already`);
+  if (existing !== undefined) return wrong(`this host is already a member, with uid ${existing.uid}`);
   const slot = membersByUid(state).find((member) => member.uid === uid);
-  if (slot === undefined) return wrong(`the cluster has no node ${uid}`);
+  if (slot === undefined) return wrong(`the cluster has no member with uid ${uid}`);
   if (slot.failedAt === null)
-    return wrong(`the node ${uid} (${slot.name}) has not failed; only a failed one is replaced`);
+    return wrong(`host ${uid} (${slot.name}) has not failed; only a failed host can be replaced`);
   return slot;
 }
 
@@ -192,7 +192,7 @@ export function rackOf(
   const before = predecessor?.rack_id ?? null;
   if (own === null || before === null) return { ok: true, rackId: own ?? before };
   if (override || isSameRack(own, before)) return { ok: true, rackId: own };
-  const rule = `the node ${predecessor?.uid} is in the rack ${before}; join in that one, or set node.identity.override_rack_id`;
+  const rule = `host ${predecessor?.uid} is in rack ${before}; join with the same rack, or set node.identity.override_rack_id`;
   return refuse("config_error", { field: "node.identity.rack_id", rule });
 }
 

@@ -47,7 +47,10 @@ const create = rule(
     const surplus = Math.max(0, own.length + 1 - LOGIN_TOKENS_MAX);
     const oldest = own.filter((one) => !ancestors.includes(one)).slice(0, surplus);
     if (oldest.length < surplus)
-      return refuse("limit_reached", { what: "tokens made from one another", limit: LOGIN_TOKENS_MAX });
+      return refuse("limit_reached", {
+        what: "login tokens in a chain of derived tokens",
+        limit: LOGIN_TOKENS_MAX,
+      });
     const gone = deleteLoginTokens(loginTokens, [...old, ...oldest]);
     const expiresAt = epochMs(Math.min(at + ttl_ms, from?.expiresAt ?? Infinity));
     const created = { id, keys, user, login, createdAt: at, expiresAt };

@@ -298,8 +298,8 @@ function put(state: RegistryState, primary: Primary): Touched {
 
 function staleTerm(replicaset: string): Refused {
   return refuse("change_refused", {
-    what: `change the master of ${replicaset}`,
-    reason: "it has changed since",
+    what: `change the primary of ${replicaset}`,
+    reason: "it was modified concurrently; try again",
   });
 }
 

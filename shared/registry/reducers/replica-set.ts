@@ -142,11 +142,13 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     const replicaset = setOfNode(state, node)?.uuid ?? uuid;
     if (replicaset !== uuid) return refuse("node_in_use", { node, replicaset });
   }
-  if (new Set(nodes.map((node) => node.uuid)).size < nodes.length) return invalidSet("a node is named twice");
+  if (new Set(nodes.map((node) => node.uuid)).size < nodes.length)
+    return invalidSet("a node is listed twice");
   const primaries = nodes.filter(({ master = false }) => master);
   const [primary] = primaries;
-  if (primary === undefined || primaries.length > 1) return invalidSet("exactly one node must be the master");
-  if (primary.off === true) return invalidSet("the master cannot be off");
+  if (primary === undefined || primaries.length > 1)
+    return invalidSet("exactly one node must be the primary");
+  if (primary.off === true) return invalidSet("the primary cannot be switched off");
   const before = state.replicaSets.get(uuid);
   const replicas = nodes.map((node) => ({ uuid: node.uuid, off: node.off ?? false }));
   const changed = withSettings({ ...before, uuid, master: primary.uuid, nodes: replicas }, given);
@@ -194,14 +196,14 @@ export function checkSettings(
 ): Refused | null {
   const others = sets.filter((one) => one.uuid !== changed.uuid);
   if (name !== undefined && others.some((one) => one.name === name))
-    return refuse("bad_request", { field: "name", rule: "is that of another replica set" });
+    return refuse("bad_request", { field: "name", rule: "is already used by another replica set" });
   const taken = others.flatMap((one) => [one.port, one.readPort]);
   if (port !== undefined && taken.includes(port))
-    return refuse("bad_request", { field: "port", rule: "is that of another replica set" });
+    return refuse("bad_request", { field: "port", rule: "is already used by another replica set" });
   if (typeof readPort === "number" && [...taken, changed.port].includes(readPort))
-    return refuse("bad_request", { field: "read_port", rule: "is that of a replica set" });
+    return refuse("bad_request", { field: "read_port", rule: "is already used by a replica set" });
   if (uid !== undefined && (uid >= state.nextSetUid || others.some((one) => one.uid === uid)))
-    return refuse("bad_request", { field: "uid", rule: "was not reserved for it" });
+    return refuse("bad_request", { field: "uid", rule: "was not reserved for this replica set" });
   if (sharding !== "none" && !supportsSharding(changed, enginesByUuid(state)))
     return refuse("bad_request", { field: "sharding", rule: "needs Tarantool" });
   return null;

@@ -57,7 +57,7 @@ const create = rule(
       return refuse("elastic_refused", { reason: `there is a cluster ${id} already` });
     if (!profiles.has(profile)) return refuse("not_found", { what: `the profile ${profile}` });
     if (scalingGroups.size >= SCALING_GROUPS_MAX)
-      return refuse("limit_reached", { what: "elastic clusters", limit: SCALING_GROUPS_MAX });
+      return refuse("limit_reached", { what: "scaling groups", limit: SCALING_GROUPS_MAX });
     const cluster: ScalingGroup = {
       id,
       name,
@@ -289,7 +289,7 @@ const attach = rule(
     const { policies } = existing;
     if (policies.some((one) => one.policy === policy)) return done([]);
     if (policies.length >= GROUP_POLICIES_MAX)
-      return refuse("limit_reached", { what: "policies of one cluster", limit: GROUP_POLICIES_MAX });
+      return refuse("limit_reached", { what: "policies per scaling group", limit: GROUP_POLICIES_MAX });
     const added = {
       id: binding,
       policy,
@@ -372,8 +372,8 @@ export function validateSizes({ minSize, maxSize, desired }: ScalingGroup): Refu
 function checkNodeLimits({ groupNodes }: RegistryState, id: string, more: number): Refused | null {
   const own = nodeCountOf({ groupNodes }, id);
   if (own + more > SCALING_GROUP_NODES_MAX)
-    return refuse("limit_reached", { what: "nodes of one cluster", limit: SCALING_GROUP_NODES_MAX });
+    return refuse("limit_reached", { what: "instances per scaling group", limit: SCALING_GROUP_NODES_MAX });
   if (groupNodes.size + more > ALL_GROUP_NODES_MAX)
-    return refuse("limit_reached", { what: "nodes of elastic clusters", limit: ALL_GROUP_NODES_MAX });
+    return refuse("limit_reached", { what: "instances in all scaling groups", limit: ALL_GROUP_NODES_MAX });
   return null;
 }

@@ -45,7 +45,7 @@ const report = rule(
       ({ name, binary }) => findServiceCluster(state, name, binary) === undefined,
     );
     if (state.serviceClusters.size + added.length > SERVICE_CLUSTERS_MAX) {
-      return refuse("limit_reached", { what: "clusters of services", limit: SERVICE_CLUSTERS_MAX });
+      return refuse("limit_reached", { what: "service groups", limit: SERVICE_CLUSTERS_MAX });
     }
     const touched: Touched[] = [];
     for (const { name, binary, hosts: reported } of clusters) {

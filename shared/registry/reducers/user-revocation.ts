@@ -27,12 +27,15 @@ const revoke = rule(
     const { users, changed, receivers, tokens } = objectsCreatedBy(state, name, epochMs(since));
     const existing = state.users.get(name);
     if (existing !== undefined && verifier === undefined)
-      return refuse("bad_request", { field: "password", rule: "is needed: the former one ends" });
+      return refuse("bad_request", {
+        field: "password",
+        rule: "is required, because the current password will be revoked",
+      });
     const revoked = new Set([...users, ...changed].map((user) => user.name));
     if (![...state.users.values()].some((user) => user.role === "admin" && !revoked.has(user.name)))
       return refuse("change_refused", {
-        what: `take back what ${name} has made`,
-        reason: "no administrator would be left; make one first",
+        what: `revoke what ${name} created`,
+        reason: "no administrator would remain; create another one first",
       });
 
     const touched: Touched[] = [];

@@ -20,8 +20,6 @@ const Role = Type.Enum([...UserRole.enum]);
 /** Replaces a deployer's objects. */
 const Deploys = Type.Optional(Type.With(DeployScope, {}));
 
-const ROLE_PHRASES = { operator: "an operator", deployer: "a deployer", viewer: "a viewer" };
-
 const NewUser = {
   name: UserName,
   role: Role,
@@ -72,8 +70,7 @@ const updateUser = rule(Update, (state, command, { at, by }) => {
   const { name, role, deploys, verifier, display_name, email_alerts } = command;
   const existing = state.users.get(name);
   if (existing === undefined) return refuse("user_not_found", { name });
-  if (role !== undefined && role !== "admin" && isLastAdmin(state, name))
-    return refuseLast(`make ${ROLE_PHRASES[role]} of`, name);
+  if (role !== undefined && role !== "admin" && isLastAdmin(state, name)) return refuseLast("demote", name);
   const { deploys: formerScope, ...kept } = existing;
   const rights: Rights =
     (role ?? existing.role) === "deployer"

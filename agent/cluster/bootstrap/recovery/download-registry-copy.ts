@@ -6,6 +6,7 @@ import * as level6 from "#agent/cluster/bootstrap/level-6/registry-copy-chunks.t
 import { receiveResponse } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
 import { CopyGrant, PACKED_BYTES_MAX } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
 import { unpackCopy, ZSTD } from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";
+import { joinChunks } from "#agent/lib/files/read-chunks.ts";
 import type { Credentials, Scram } from "#agent/ports/credentials.ts";
 import type { PeerAddresses, NonMemberChannel, JoinTransport } from "#agent/ports/mesh-transport.ts";
 import type { CopyInfo } from "#shared/cluster/bootstrap/recovery-planning.ts";
@@ -40,7 +41,7 @@ export async function fetchCopy(
     "ticket" in grant
       ? deps.transport.streams.read(holder, grant.ticket, { stallMs: STALL_MS, signal })
       : level6.pullChunks(channel, grant, signal);
-  const packed = await collect(holder.peer, content);
+  const packed = await joinChunks(content, PACKED_BYTES_MAX);
   let state: RegistryState;
   try {
     state = await unpackCopy({ ...grant, packed }, deps.compression ?? ZSTD, deps.clock);
@@ -69,15 +70,4 @@ async function openCopy(
   const { term, index } = await authenticateForCopy(deps, channel, { credentials, reply }, signal);
   if (reply.cluster_id === info.clusterId && term === info.term && index === info.index) return;
   throw badResponseError(channel.remote, "a copy of the registry that differs from the one it announced");
-}
-
-async function collect(from: MemberId, content: AsyncIterable<Buffer>): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  let bytes = 0;
-  for await (const chunk of content) {
-    bytes += chunk.length;
-    if (bytes > PACKED_BYTES_MAX) throw badResponseError(from, "a copy of the registry that is too large");
-    chunks.push(Buffer.from(chunk));
-  }
-  return Buffer.concat(chunks);
 }

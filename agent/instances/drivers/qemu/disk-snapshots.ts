@@ -36,6 +36,8 @@ const nameOf = ({ slot }: VmDisk): string => `${PREFIX}${slot}`;
 export interface SnapshotOptions {
   readonly signal: AbortSignal;
   readonly appendLog: (line: string) => void;
+  /** Logs a line that the snapshot's result repeats. */
+  readonly addNote: (line: string) => void;
   /** Called repeatedly with the progress from 0 to 1. */
   readonly onProgress: (done: number) => void;
 }
@@ -138,7 +140,7 @@ export class DiskSnapshots {
   /** Runs `work` with the guest's file systems frozen, if it has a guest agent that can freeze them. */
   async #whileFrozen(
     uuid: string,
-    { signal, appendLog }: SnapshotOptions,
+    { signal, addNote }: SnapshotOptions,
     work: () => Promise<void>,
   ): Promise<GuestState> {
     using agent = await this.#connectToAgent(uuid);
@@ -158,7 +160,7 @@ export class DiskSnapshots {
         mayBeFrozen = false;
         await this.#setMarker(uuid, false);
       }
-      appendLog(
+      addNote(
         `the file systems are not frozen, so they are saved as after a power cut: ${errorMessage(error)}`,
       );
     }

@@ -50,10 +50,3 @@ test("isKind matches only AppError instances of that kind", () => {
   expect(isKind(error, "zone_not_found")).toBe(false);
   expect(isKind({ kind: "zone_exists", facts: {} }, "zone_exists")).toBe(false);
 });
-
-test("a reducer's phrases are reworded in the message, but not in the facts", () => {
-  const facts = { what: "change the master of shop", reason: "it has changed since" };
-  const error = new AppError("change_refused", { ...facts });
-  expect(error.message).toBe("cannot change the primary of shop: it was modified concurrently; try again");
-  expect(error.facts).toEqual(facts);
-});

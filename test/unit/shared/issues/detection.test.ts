@@ -348,11 +348,14 @@ describe("a database", () => {
     },
   );
 
-  test("gets no advice to force a promotion from a gossiped message", () => {
-    Object.assign(api.registry.state.masters.get("set") ?? {}, { node: null, former: "on-a", synced: [] });
-    const why = describeBlockedElection(api.registry.state, "on-b", {}) ?? "";
-    expect(why).toContain("--force");
-    reportFrom(B, { troubles: [hostIssue("database_unwritable", "on-b", why)] });
+  test("is explained by what its election waits for, without the advice to force a promotion", () => {
+    const { state } = api.registry;
+    Object.assign(state.masters.get("set") ?? {}, { node: null, former: "on-a", synced: [] });
+    const { awaits, advice } = describeBlockedElection(state, "on-b", {}) ?? expect.unreachable();
+    const status = { uuid: "on-b", applied: 1, report: null, error: `${awaits}; ${advice}`, awaits };
+    const seen = detectDatabaseIssues(state, [status], { manualBackups: null, now: NOW });
+    reportFrom(A, { troubles: [hostIssue("database_down", "on-a", "it has exited")] });
+    reportFrom(B, { troubles: withStartTimes(seen, [], NOW) });
     expect(ofShop()[0]?.meaning).toMatch(/On b: the replica set waits for the newer data on \S+\.$/);
   });
 });
@@ -527,6 +530,11 @@ describe("a database on disk", () => {
       "with little space",
       { refuses: "its disk is nearly full" },
       [["database_full", "about to stop on a", "switchover shop"]],
+    ],
+    [
+      "at its memory limit",
+      { refuses: "OOM", isMemoryFull: true },
+      [["database_full", "on a: OOM", "change shop --memory"]],
     ],
   ])("%s has its issue and a remedy", (_, more, expected) => {
     for (const [host, peer] of Object.entries(PEERS))

@@ -89,7 +89,7 @@ describe("an instance", () => {
       "is crash-looping: exited with code 3",
     ],
     ["reports only its last exit", { why: "", end }, "is crash-looping: exited with code 3"],
-    ["cannot restart", { why: "no free port", end }, "fails to start: no free port"],
+    ["cannot restart", { why: "no free port", end, hasFailedToStart: true }, "fails to start: no free port"],
     ["never ran", { why: "no free port" }, "fails to start: no free port"],
   ])("that %s has the cause but none of its output in the summary", (_how, more, expected) => {
     addInstance(null);
@@ -116,7 +116,9 @@ describe("an instance", () => {
       { severity: "critical", summary: "Instance web is not running: host a has not started it yet" },
     ]);
     expect(detectInstanceIssues(api.registry.state, [failed])).toEqual([]);
-    expect(detectInstanceIssues(api.registry.state, [{ ...failed, why: "no free port" }])).toHaveLength(1);
+    expect(
+      detectInstanceIssues(api.registry.state, [{ ...failed, why: "no free port", hasFailedToStart: true }]),
+    ).toHaveLength(1);
   });
 
   test("whose outage ends stays listed for 3 s, without its remedy", async () => {

@@ -107,7 +107,7 @@ describe("users", () => {
     const remove: Command = { type: "user.delete", name: ADMIN };
     log.must({ type: "user.create", name: "vera", role: "viewer", verifier: VERIFIER });
     for (const [command, what] of [
-      [demote, `make a viewer of ${ADMIN}`],
+      [demote, `demote ${ADMIN}`],
       [remove, `delete ${ADMIN}`],
     ] as const) {
       const before = log.state.users.get(ADMIN);

@@ -244,21 +244,21 @@ describe("replacing a failed member", () => {
   });
 
   test.each<[string, CommandOf<"member.add">, object]>([
-    ["of an unknown uid", { ...add(9), want_uid: 77 }, uidRule("the cluster has no node 77")],
+    ["of an unknown uid", { ...add(9), want_uid: 77 }, uidRule("the cluster has no member with uid 77")],
     [
       "of a live member",
       { ...add(9), want_uid: 4 },
-      uidRule("the node 4 (tnt4.public.i) has not failed; only a failed one is replaced"),
+      uidRule("host 4 (tnt4.public.i) has not failed; only a failed host can be replaced"),
     ],
     [
       "of a joining member",
       { ...add(9), want_uid: 6 },
-      uidRule("the node 6 (tnt6.public.i) has not failed; only a failed one is replaced"),
+      uidRule("host 6 (tnt6.public.i) has not failed; only a failed host can be replaced"),
     ],
     [
       "by a host that is a member",
       { ...add(4, { rack_id: "rack-b" }), want_uid: 3 },
-      uidRule("this host is the node 4 of the cluster already"),
+      uidRule("this host is already a member, with uid 4"),
     ],
     [
       "by a host with another member's name",
@@ -334,7 +334,7 @@ describe("racks", () => {
     expect(rackOf(log, 5)).toBe("rack-b");
   });
 
-  const RULE = "the node 3 is in the rack rack-b; join in that one, or set node.identity.override_rack_id";
+  const RULE = "host 3 is in rack rack-b; join with the same rack, or set node.identity.override_rack_id";
 
   test.each<[string, CommandOf<"member.add">, string | object]>([
     ["kept by a replacement that names none", { ...add(9), want_uid: 3 }, "rack-b"],

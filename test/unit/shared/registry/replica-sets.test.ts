@@ -67,7 +67,7 @@ describe("engine validation in config.apply", () => {
 
   test.each([
     [OTHER, ["tarantool", "redis"] as const, "tarantool-0 is a tarantool and redis-1 a redis"],
-    ["optional-uuid", ["tarantool"] as const, /^Tarantool wants a UUID/],
+    ["optional-uuid", ["tarantool"] as const, /^Tarantool requires a UUID/],
   ])("rejects the set %s of %j", (uuid, engines, reason) => {
     const { result } = staged(uuid, engines).apply({ type: "config.apply" });
     expect(result).toMatchObject({
@@ -96,7 +96,7 @@ test("a port is unique to one replica set and survives later updates", () => {
   log.must({ type: "node.register", uuid: "b", zone_id: 2, uri: "b:1", cfg: {} });
   const nodes = [{ uuid: "b", master: true }];
   const other = { type: "replicaset.create" as const, uuid: "other", nodes };
-  const facts = { field: "port", rule: "is that of another replica set" };
+  const facts = { field: "port", rule: "is already used by another replica set" };
   expect(log.apply({ ...other, port: 10_000 }).result).toMatchObject({ ok: false, refusal: { facts } });
   log.must({ ...other, port: 10_001 });
 });

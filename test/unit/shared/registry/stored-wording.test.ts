@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { storedReasonOf } from "#shared/registry/reducers/group-node-instance.ts";
 
-// The expected texts are those of 0.3.0. A different text would change the registry hash in a mixed cluster.
+// A different text would change the registry hash in a mixed cluster.
 test.each<[Refusal, string]>([
   [
     { kind: "bad_request", facts: { field: "disks", rule: "a diskless instance has none" } },

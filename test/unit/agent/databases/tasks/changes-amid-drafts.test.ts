@@ -387,5 +387,5 @@ test("a change names the elected primary, and asks for none while the role is va
 test("a job cannot hold a change, which may have passwords", () => {
   const steps = [{ do: "commands", commands: [{ type: "database.change", uuid: SET }] }];
   const job = { type: "job.submit", by: "a", uid: null, ops: [{ name: "X", params: {}, steps }] };
-  expect(() => new Cluster().log.must(job as Command)).toThrow("must be one that jobs may have");
+  expect(() => new Cluster().log.must(job as Command)).toThrow("is not allowed in a job");
 });

@@ -14,9 +14,10 @@ test("a stale node reports the awaited nodes, its own data and how to force a sw
   expect(describeBlockedElection(log.state, "b", {})).toBeNull();
   const name = (uuid: string) => log.state.nodes.get(uuid)?.name;
   const report = { dataBytes: 5 * 2 ** 20, until: "yesterday" };
-  expect(describeBlockedElection(log.state, "c", report)).toBe(
-    `the replica set waits for the newer data on ${name("a")} and ${name("b")}; to promote this replica (5 MiB, complete until yesterday) and lose the newer writes, run \`muster databases switchover ${SET} --to ${name("c")} --force\``,
-  );
+  expect(describeBlockedElection(log.state, "c", report)).toEqual({
+    awaits: `the replica set waits for the newer data on ${name("a")} and ${name("b")}`,
+    advice: `to promote this replica (5 MiB, complete until yesterday) and lose the newer writes, run \`muster databases switchover ${SET} --to ${name("c")} --force\``,
+  });
 });
 
 test("in safe mode, reports how many nodes the election waits for", () => {
@@ -28,7 +29,7 @@ test("in safe mode, reports how many nodes the election waits for", () => {
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   log.must({ type: "master.serve", replicaset: SET, term: term(), lease_ms: null });
   log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 1 });
-  expect(describeBlockedElection(log.state, "b", {})).toContain(
+  expect(describeBlockedElection(log.state, "b", {})?.awaits).toContain(
     "waits until 2 of its 3 replicas report their position",
   );
   const released = { type: "master.released", replicaset: SET, term: term(), position: '{"1":5}' } as const;
@@ -56,7 +57,9 @@ test("identifies nodes with the same name by their hosts", () => {
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 2 });
   log.must({ type: "master.synced", replicaset: SET, term: term(), nodes: ["b"], among: ["b", "c"] });
   log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 2 });
-  expect(describeBlockedElection(log.state, "c", {})).toBe(
-    "the replica set waits for the newer data on tnt1.public.i and tnt2.public.i; to promote this replica and lose the newer writes, run `muster databases switchover shop --to tnt3.public.i --force`",
-  );
+  expect(describeBlockedElection(log.state, "c", {})).toEqual({
+    awaits: "the replica set waits for the newer data on tnt1.public.i and tnt2.public.i",
+    advice:
+      "to promote this replica and lose the newer writes, run `muster databases switchover shop --to tnt3.public.i --force`",
+  });
 });

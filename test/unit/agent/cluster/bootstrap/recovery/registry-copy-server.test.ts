@@ -8,6 +8,7 @@ import {
   queryCopyStatus,
   authenticateForCopy,
 } from "#agent/cluster/bootstrap/recovery/registry-copy-client.ts";
+import { joinChunks } from "#agent/lib/files/read-chunks.ts";
 import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
@@ -99,7 +100,7 @@ describe("authentication", () => {
     const channel = await authenticatedChannel();
     const grant = await pull(channel);
     const content = holder.joinNetwork.streams.read(HOLDER, grant.ticket, { stallMs: 1000, signal: NEVER });
-    const packed = Buffer.concat(await Array.fromAsync(content, (chunk) => Buffer.from(chunk)));
+    const packed = await joinChunks(content, Infinity);
     const state = await unpackCopy({ ...grant, packed }, ZSTD, holder.clock);
     expect(state.index).toBe(holder.copy.state.index);
     expect(state.users.get("admin")).toEqual(holder.copy.state.users.get("admin"));
