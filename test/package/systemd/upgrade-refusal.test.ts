@@ -62,6 +62,24 @@ test.skipIf(deb === "")(
     await untilAlive(hosts, NAMES.length);
     await expectRefusal("0.6.0", "the cluster is at rules level 5");
 
+    // The new agent would not start with the old name of a setting.
+    for (const [file, text] of [
+      ["/etc/muster/muster.json", '{ "database": { "patience_s": 30 } }'],
+      [
+        "/etc/systemd/system/muster.service.d/old.conf",
+        "[Service]\nEnvironment=MUSTER_DATABASE_PATIENCE_S=30",
+      ],
+    ]) {
+      const output = await hosts.run(
+        "h3",
+        `mkdir -p $(dirname ${file}); touch ${file}; cp ${file} /srv/kept; echo '${text}' >${file}; systemctl daemon-reload
+         if ${install(deb)} 2>&1; then exit 1; fi
+         cp /srv/kept ${file}; systemctl daemon-reload`,
+      );
+      expect(output).toContain(`a setting has its old name in ${file}.`);
+      expect(await hosts.run("h3", INSTALLED)).toBe("0.6.0 installed");
+    }
+
     // A host that is stopped alone gets the package, and then refuses the others.
     await hosts.run("h2", `systemctl stop muster; ${install(deb)}`);
     await eventually("muster status --all", "h2").toContain("are refused: h1 runs 0.5.0");

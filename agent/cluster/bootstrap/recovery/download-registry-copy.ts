@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { queryCopyStatus, authenticateForCopy, badResponseError } from "./registry-copy-client.ts";
 import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
-import * as level6 from "#agent/cluster/bootstrap/level-6/registry-copy-chunks.ts";
+import * as level6 from "./level-6/registry-copy-chunks.ts";
 import { receiveResponse } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
 import { CopyGrant, PACKED_BYTES_MAX } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
 import { unpackCopy, ZSTD } from "#agent/cluster/bootstrap/protocol/registry-copy-compression.ts";

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { authRateLimitKeys } from "#agent/cluster/bootstrap/admission/auth-rate-limits.ts";
 import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
-import * as level6 from "#agent/cluster/bootstrap/level-6/registry-copy-chunks.ts";
+import * as level6 from "./level-6/registry-copy-chunks.ts";
 import { copyBinding } from "#agent/cluster/bootstrap/protocol/channel-binding.ts";
 import {
   COPY_PROTOCOL_VERSION,
