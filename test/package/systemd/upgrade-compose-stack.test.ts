@@ -87,7 +87,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
           .poll(() => run("muster status"))
           .toMatch(new RegExp(`^rules level +${SUPPORTED_LEVEL}$`, "m"));
       });
-      expect(statuses).toMatch(/^\d+ 200$/);
+      const causes = await run("muster logs api; muster databases show queue; muster events");
+      expect.soft(statuses, causes).toMatch(/^\d+ 200$/);
       orders = await countAt("h2", "orders");
       expect(orders).toBeGreaterThanOrEqual(Number.parseInt(statuses, 10));
       expect(await run(STARTS)).toBe(before);
