@@ -80,16 +80,21 @@ async function emptyTablesOf({ hosts }: OldCluster): Promise<string[]> {
 
 interface Change {
   readonly action: string;
-  readonly fields?: readonly { field: string; to: unknown }[];
+  readonly fields?: readonly { field: string; from: unknown; to: unknown }[];
 }
 
-/** Returns the changes that applying a file would make, except those that only reset what the raise made explicit. */
+/**
+ * Returns the changes that applying a file would make, except those that only undo the raise: they reset what it made
+ * explicit, or publish a port that it made private.
+ */
 async function planOf(cluster: OldCluster, fileAndFlags: string, cli: string): Promise<Change[]> {
   const { changes } = JSON.parse(await cluster.muster(`apply --dry-run --json -f ${fileAndFlags}`, { cli }));
   const isReset = ({ action, fields = [] }: Change) =>
     action === "change" &&
     fields.length > 0 &&
-    fields.every(({ field, to }) => to === null && EXPLICIT_FIELDS.includes(field));
+    fields.every(({ field, from, to }) =>
+      field === "port" ? from === null : to === null && EXPLICIT_FIELDS.includes(field),
+    );
   return (changes as Change[]).filter((change) => !isReset(change));
 }
 

@@ -50,6 +50,16 @@ function managed(name: string, ...commands: readonly string[]): Steps {
   };
 }
 
+/** Adds the check of whether a database's port is private. */
+function withPort(port: "private" | "published", name: string, steps: Steps): Steps {
+  const check = async (cluster: OldCluster) => {
+    await steps.check?.(cluster);
+    const { private_port: isPrivate } = await cluster.request("GET", `/muster/v1/databases/sets/${name}`);
+    expect(isPrivate ? "private" : "published").toBe(port);
+  };
+  return { ...steps, check, checkData: check };
+}
+
 /** A database in the settings of some hosts. Its nodes are named `NAME-HOST`. */
 class Declared {
   readonly #name: string;
@@ -150,12 +160,16 @@ export const DATABASE_OBJECTS: readonly TestObject[] = [
     manifest: {
       databases: { shop: { replicas: 1, memory: "64M", options: { "maxmemory-policy": "allkeys-lru" } } },
     },
-    ...managed("shop"),
+    ...withPort("private", "shop", managed("shop")),
   },
   {
     name: "a PostgreSQL",
     since: "0.6.0",
-    ...managed("books", "create books --engine postgres --replicas 2 --memory 256M --disk 1G --port 10005"),
+    ...withPort(
+      "published",
+      "books",
+      managed("books", "create books --engine postgres --replicas 2 --memory 256M --disk 1G --port 10005"),
+    ),
   },
   { name: "a declared Redis", since: "0.2.0", ...assembled(new Declared("sessions", "redis", 7000, 2)) },
   { name: "a declared Tarantool", since: "0.2.0", ...assembled(new Declared("items", "tarantool", 7001, 2)) },
