@@ -10,6 +10,7 @@ import {
   blocksIn,
   mentionedIn,
   PAGES,
+  printed,
   scriptsIn,
   readPage,
   withoutComment,
@@ -96,6 +97,13 @@ function untestedCommands(page: string, text: string): readonly string[] {
 
 test.each(PAGES)("a test runs each command of %s (see test/support/manual/doc-commands.ts)", (page) => {
   expect(untestedCommands(page, readPage(page))).toEqual([]);
+});
+
+test("every command that a test takes from the manual is there", () => {
+  const inline = PAGES.flatMap((page) => mentionedIn(readPage(page)));
+  expect(testedInline.filter((command = "") => !inline.includes(command))).toEqual([]);
+  for (const [, page = "", beginning = ""] of testedScripts)
+    expect.soft(() => printed(page, beginning)).not.toThrow();
 });
 
 test.each([

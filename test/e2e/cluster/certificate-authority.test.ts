@@ -17,7 +17,6 @@ import {
   untilCertified,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
-import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 
 // Tests the cluster CA with three agents: a new one, one with a self-signed certificate from an older version, and one
@@ -88,9 +87,7 @@ async function extendDefaultCa(): Promise<void> {
     command: "muster ca extend",
   };
   await expect.poll(listed, SOON).toMatchObject([expectedIssue]);
-  expect(await runShellOn(older, mentioned("muster ca extend"))).toContain(
-    "issues certificates to all hosts",
-  );
+  expect(await runShellOn(older, expectedIssue.command)).toContain("issues certificates to all hosts");
   await untilVerified("ca.pem", older);
   await expect.poll(listed, SOON).toEqual([]);
 }

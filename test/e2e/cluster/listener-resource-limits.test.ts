@@ -152,6 +152,7 @@ const EXEMPT: Readonly<Record<string, string>> = {
   "agent/databases/engines/postgres/guard/postgres-guard.ts": "a unix socket",
   "agent/databases/engines/watchdog/watchdog-child.ts": "a unix socket",
   "agent/databases/proxy/serving-proxy.ts": "unix sockets",
+  "agent/instances/drivers/qemu/peer-connections.ts": "one connection from this host, during a migration",
   "agent/lib/source-address.ts": "only asks the kernel for a route",
   "agent/lib/signed-datagrams.ts": "datagrams, of which only authenticated ones are read",
   "agent/cluster/mesh/multicast-discovery.ts": "multicast datagrams of 512 bytes, without a response",

@@ -68,7 +68,7 @@ async function inspectCluster(): Promise<void> {
     [mentioned("muster logs two", { two: two.name }), " INFO "],
     [mentioned("muster events"), "web1"],
     [mentioned("muster audit"), "web1"],
-    [mentioned("muster databases"), "shop"],
+    ["muster databases", "shop"],
     [mentioned("muster databases show shop"), "redis://shop:"],
     [mentioned("muster replicasets"), "shop"],
     ["muster replicasets --help", "Usage"],

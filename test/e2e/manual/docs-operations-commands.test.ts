@@ -208,7 +208,6 @@ describe("users", () => {
     for (const name of ["web1", "bystander"]) expect(saved).toContain(name);
 
     const [show, takeBack] = commandsOf(printed("ACCESS", "muster users revoke"), 2);
-    expect(show).toContain(mentioned("muster users revoke"));
     expect(await runScript(show)).toContain(made.email);
     expect(await statusFor(thief)).toBe(200);
     const now = `ann:${passwordIn(await runScript(takeBack))}`;

@@ -28,8 +28,10 @@ export const EXPLICIT_FIELDS = ["exclusive", "restart", "auto_replace", "update.
 export const RESTART_CHANGES: readonly RegExp[] = [
   // Hosts report their new version, and the cluster its new level.
   /^(?:added|changed) record (?:members .* (?:software_version|changedAt)|cluster changedAt):/,
-  // An agent that stops hands its primaries over.
+  // Without systemd, an agent cannot tell a restart from a stop, and hands its primaries over. PostgreSQL's guard then
+  // starts the server again as a standby.
   /^changed record replicaSets .* master:/,
+  /^changed port \S+ \S+: postgres in .*, socket \d+$/,
   // A new leader records what it knows of a group from 0.4.0.
   /^added record elasticClusters .* (?:draining: 0|hasSpares: false)$/,
   // The lease watchdog restarts, on the same ports.
