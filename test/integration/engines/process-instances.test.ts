@@ -114,7 +114,15 @@ test("an instance is created, restarted, resized, reinstalled and deleted", asyn
   expect(await readdir(instancePath("home"))).toEqual([]);
   await order(startInstance(clusterView(), web()));
   expect(host.instances.reports().instances).toEqual([
-    { uuid: "i-1", state: "up", memory: 256, vcpus: 1, port: expect.any(Number), why: "" },
+    {
+      uuid: "i-1",
+      state: "up",
+      memory: 256,
+      vcpus: 1,
+      newestBackupAt: null,
+      port: expect.any(Number),
+      why: "",
+    },
   ]);
   const last = await pid();
   expect(await order(deleteInstance(clusterView(), web()))).toMatchObject({ status: "success" });

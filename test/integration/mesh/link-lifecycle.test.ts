@@ -171,7 +171,8 @@ test.each(["dials", "is dialed"])(
     await until(() => own.mesh.tooOld().size > 0);
     expect(own.mesh.tooOld()).toEqual(new Map([[identity.peerId, "0.5.0"]]));
     expect(own.log.matching(UPGRADE_STEP)).toMatchObject([{ level: "error", fields: { software: "0.5.0" } }]);
-    expect([own.events, old.events]).toEqual([[], []]);
+    // The old agent may accept the link, before its own hello has it refused.
+    expect(own.events).toEqual([]);
 
     await old.mesh.close();
     const upgraded = await harness.add({ identity, software: OLDEST_PEER_VERSION });

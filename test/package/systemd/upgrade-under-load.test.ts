@@ -9,7 +9,8 @@ import { packReleased } from "./old-package.ts";
 import { restartUnitsScript, uncompressedPackage } from "./package-setup.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 
-// Upgrades the package on three hosts while clients send requests through each host's HAProxy. None may fail.
+// Upgrades the package on three hosts while clients send requests through each host's HAProxy, and one commits to
+// PostgreSQL in a single session. None may fail.
 
 const deb = uncompressedPackage();
 const SETTINGS = {
@@ -33,9 +34,14 @@ const client = (host: string): string =>
 const UNTIL_SERVED = `for host in ${NAMES.join(" ")}; do curl -sf --retry 60 --retry-all-errors --retry-delay 1 $host:8080; done`;
 const UNTIL_MORE_REQUESTS =
   "n=$(wc -l </srv/statuses); while [ $(wc -l </srv/statuses) -lt $((n + 100)) ]; do sleep 0.1; done";
+/** The session ends at its first failure. */
+const COMMITS = `systemd-run --quiet --unit commits sh -c 'while sleep 0.05; do echo "INSERT INTO commits DEFAULT VALUES;"; done |
+  psql --set ON_ERROR_STOP=1 "$(cat /srv/url)" >/srv/acknowledged'`;
+const sql = (query: string): string => `psql "$(cat /srv/url)" -Atqc '${query}'`;
+const POSTGRES_SERVER = "pgrep --oldest --exact postgres";
 
 test.skipIf(deb === "")(
-  "an upgrade from 0.6.0, and then of the current package, drops no request, and its units survive a restart",
+  "an upgrade from 0.6.0, and then of the current package, drops no request or session, and its units survive a restart",
   async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
     const old = await packReleased(directory.path);
@@ -65,6 +71,13 @@ test.skipIf(deb === "")(
      ${UNTIL_SERVED}
      touch /srv/statuses; ${NAMES.map(client).join("; ")}`,
     );
+    await hosts.run(
+      "h1",
+      `muster databases create shop --engine postgres --memory 256M --disk 1G | grep -o -m 1 'postgresql://[^ ]*' >/srv/url
+       ${sql("CREATE TABLE commits (n serial)")}; ${COMMITS}`,
+    );
+    const postgresServers = () => Promise.all(NAMES.map((host) => hosts.run(host, POSTGRES_SERVER)));
+    const servers = await postgresServers();
 
     for (const host of [...NAMES, ...NAMES]) {
       const agentPid = () => hosts.run(host, "systemctl show --value --property=MainPID muster");
@@ -75,6 +88,17 @@ test.skipIf(deb === "")(
       await hosts.run("h1", UNTIL_MORE_REQUESTS);
     }
     expect(await hosts.run("h1", "sort /srv/statuses | uniq -c")).toMatch(/^ *\d+ 200\n$/);
+    expect(await postgresServers()).toEqual(servers);
+    const acknowledged = await hosts.run(
+      "h1",
+      "systemctl is-active --quiet commits; systemctl stop commits; wc -l </srv/acknowledged",
+    );
+    expect(Number(acknowledged)).toBeGreaterThan(0);
+
+    // The guards are still those of the earlier version.
+    await hosts.run("h1", "muster databases switchover shop");
+    const stored = await hosts.run("h1", sql("SELECT count(*) FROM commits"));
+    expect(Number(stored)).toBeGreaterThanOrEqual(Number(acknowledged));
 
     // These units were started by the earlier version.
     await Promise.all(
