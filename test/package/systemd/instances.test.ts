@@ -205,11 +205,11 @@ for client in clients: client.sendall(b'${order}\\n')
 while any(any(fcntl.ioctl(client, termios.TIOCOUTQ, bytes(4))) for client in clients): time.sleep(0.01)
 print("replies before the start:", len(select.select(clients, [], [], 2)[0]))
 subprocess.run(["systemctl", "stop", "blocker"], check=True)
-for client in clients: print(client.makefile().read().strip())
+for client in clients: print(client.makefile().readline().strip())
 END
        systemctl is-active muster-fence-instances; systemctl stop muster-fence-instances`,
     );
-    expect(replies).toBe(`replies before the start: 0\n${"{}\n".repeat(8)}active\n`);
+    expect(replies).toBe(`replies before the start: 0\n${'{"keepAlive":true}\n'.repeat(8)}active\n`);
   });
 
   test("is denied a directory replaced after validation, and staging preserves submounts", async () => {
