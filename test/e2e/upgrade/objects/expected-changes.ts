@@ -28,7 +28,7 @@ export const EXPLICIT_FIELDS = ["exclusive", "restart", "auto_replace", "update.
 export const RESTART_CHANGES: readonly RegExp[] = [
   // Hosts report their new version, and the cluster its new level.
   /^(?:added|changed) record (?:members .* (?:software_version|changedAt)|cluster changedAt):/,
-  // Without systemd, an agent cannot tell a restart from a stop, and hands its primaries over. PostgreSQL's guard then
+  // Without systemd, an agent takes a restart for a stop, and hands its primaries over. PostgreSQL's guard then
   // starts the server again as a standby.
   /^changed record replicaSets .* master:/,
   /^changed port \S+ \S+: postgres in .*, socket \d+$/,

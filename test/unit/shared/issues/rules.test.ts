@@ -89,7 +89,11 @@ describe("an instance", () => {
       "is crash-looping: exited with code 3",
     ],
     ["reports only its last exit", { why: "", end }, "is crash-looping: exited with code 3"],
-    ["cannot restart", { why: "no free port", end, hasFailedToStart: true }, "fails to start: no free port"],
+    [
+      "cannot restart",
+      { why: "no free port", end, hasFailedToStart: true as const },
+      "fails to start: no free port",
+    ],
     ["never ran", { why: "no free port" }, "fails to start: no free port"],
   ])("that %s has the cause but none of its output in the summary", (_how, more, expected) => {
     addInstance(null);
