@@ -11,7 +11,7 @@ export class AppError<K extends ErrorKind = ErrorKind> extends Error {
 
   /** `message` is one plain English sentence that says what is wrong and, where possible, what to do; no secrets. */
   constructor(kind: K, facts: ErrorFacts[K], message?: string) {
-    super(message ?? describe(kind, facts));
+    super(message ?? MESSAGES[kind](facts));
     this.kind = kind;
     this.facts = facts;
   }
@@ -159,6 +159,7 @@ const MESSAGES: MessageFormatters = {
   limit_reached: ({ what, limit }) => `the limit is ${limit} ${what}; remove some first`,
 };
 
-function describe<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): string {
-  return MESSAGES[kind](facts);
+/** Whether a call failed because the other host did not answer. */
+export function isPeerLost(error: unknown): error is AppError {
+  return isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
 }

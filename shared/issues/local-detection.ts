@@ -166,10 +166,11 @@ function isEmptyAndVacant(
 function databaseIssueOf(
   registry: Readonly<RegistryState>,
   set: ReplicaSet,
-  { uuid, report, error, awaits }: EngineStatus,
+  { uuid, report, error: fullError, awaits }: EngineStatus,
 ): Omit<IssueObservation, "of"> | null {
   // An issue omits the advice to force a promotion, which may be stale by the time it is read.
-  const obstacle = awaits === undefined ? { why: error ?? "" } : { why: awaits, cause: "election" as const };
+  const error = awaits ?? fullError;
+  const obstacle = { why: error ?? "", ...(awaits !== undefined && { cause: "election" as const }) };
   if (report === null) return { kind: "database_down", ...obstacle };
   if (report.takesWrites && report.refuses !== undefined)
     return { kind: "database_full", why: report.refuses, ...(report.isMemoryFull && { cause: "memory" }) };
@@ -189,7 +190,7 @@ function databaseIssueOf(
     if (report.diverged === true || (link?.error !== null && !isSyncing))
       return { kind: "database_adrift", why: error ?? link?.error ?? "" };
   }
-  const why = awaits ?? error ?? describeOverflow(report) ?? report.warning;
+  const why = error ?? describeOverflow(report) ?? report.warning;
   return why === undefined ? null : { kind: "database_faulty", why };
 }
 

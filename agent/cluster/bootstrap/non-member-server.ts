@@ -10,7 +10,7 @@ import { MembershipQuery } from "./protocol/membership-query-messages.ts";
 import { receive } from "./protocol/receive-message.ts";
 import type { RegistryCopyServer } from "./recovery/registry-copy-server.ts";
 import type { NonMemberChannel, JoinTransport, Wire } from "#agent/ports/mesh-transport.ts";
-import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { AppError, isKind, isPeerLost } from "#shared/errors/app-error.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 const FIRST_MESSAGE_TIMEOUT_MS = 10_000;
@@ -53,7 +53,7 @@ export class NonMemberServer {
       else if (Value.Check(CopyQuery, opening)) await copies.handle(channel, opening);
       else await this.#joinServer.handle(channel, opening);
     } catch (error) {
-      if (isKind(error, "peer_unreachable") || isKind(error, "peer_timeout")) {
+      if (isPeerLost(error)) {
         log.info({ joiner, reason: error.message }, "joining host disconnected");
         return;
       }

@@ -10,7 +10,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { ByteContent, FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
-import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { AppError, isPeerLost } from "#shared/errors/app-error.ts";
 import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/operation-plans.ts";
 import { RESTORE_RETAINED_TASK } from "#shared/instances/retained-file-plans.ts";
 import { RetainedId } from "#shared/model/retained-files.ts";
@@ -151,7 +151,7 @@ export class DiskTransfers implements Disposable {
       try {
         return (await this.#download(source, subject, signal)).content;
       } catch (error) {
-        const isLost = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
+        const isLost = isPeerLost(error);
         if (!isLost || tries === TRIES) throw error;
         await this.#deps.clock.sleep(RETRY_MS, signal);
       }

@@ -13,7 +13,7 @@ import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Finding } from "#shared/contract/issues-and-diagnostics.ts";
 import { watchedNodeOf } from "#shared/databases/ha/failsafe-delegation.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
-import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { AppError, isPeerLost } from "#shared/errors/app-error.ts";
 import { findingsOf, type DoctorMeasurements, type PortProbe } from "#shared/issues/doctor-checks.ts";
 import { clocksOff } from "#shared/issues/hosts.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -95,7 +95,7 @@ export class MeshDiagnostics implements Diagnostics {
     const peer = nameOf(registry.state, host);
     const options = { timeoutMs: OUTPUT_TIMEOUT_MS };
     return RPC.readOutput.call(transport, host, query, options).catch((error: unknown) => {
-      const isUnreachable = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
+      const isUnreachable = isPeerLost(error);
       throw isUnreachable ? new AppError("peer_unreachable", { peer }) : error;
     });
   }

@@ -33,14 +33,19 @@ export async function fetchCopy(
   signal: AbortSignal,
 ): Promise<RegistryState> {
   const { info } = expected;
-  await using channel = await deps.transport.openJoin(holder, signal);
-  await openCopy(deps, channel, expected, signal);
+  await using channels = new AsyncDisposableStack();
+  async function connect(): Promise<NonMemberChannel> {
+    const opened = channels.use(await deps.transport.openJoin(holder, signal));
+    await openCopy(deps, opened, expected, signal);
+    return opened;
+  }
+  const channel = await connect();
   await channel.send({ ...level6.FIRST_PULL, stream: true });
   const grant = await receiveResponse(channel, Type.Union([CopyGrant, level6.Chunk]), signal);
   const content =
     "ticket" in grant
       ? deps.transport.streams.read(holder, grant.ticket, { stallMs: STALL_MS, signal })
-      : level6.pullChunks(channel, grant, signal);
+      : level6.pullChunks(grant, { channel, reconnect: connect }, signal);
   const packed = await joinChunks(content, PACKED_BYTES_MAX);
   let state: RegistryState;
   try {

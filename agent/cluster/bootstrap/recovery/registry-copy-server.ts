@@ -156,7 +156,10 @@ export class RegistryCopyServer {
     let pull = await nextPull();
     const copy = await packCopy(state, compression, clock);
     const { bytes, sha256, packed } = copy;
-    log.warn({ asker: channel.remote, bytes: packed.length }, "sent a copy of the registry for a recovery");
+    log.warn(
+      { asker: channel.remote, bytes: packed.length },
+      "sending a copy of the registry for a recovery",
+    );
     for (; !("stream" in pull); pull = await nextPull())
       await channel.send(level6.chunkAt(copy, pull.offset));
     const { ticket } = streams.offer(channel.remote, () => [packed]);

@@ -1,4 +1,5 @@
-import { beforeEach, describe, expect, test } from "vitest";
+import { randomBytes } from "node:crypto";
+import { beforeEach, describe, expect, test, vi } from "vitest";
 
 import { CopyServerFixture, HOLDER } from "./copy-server-fixture.ts";
 import { receiveResponse } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
@@ -17,6 +18,7 @@ import type { User } from "#shared/registry/records/user.ts";
 import { scram } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 import { addressesOf } from "#test/unit/agent/cluster/bootstrap/fake-join-network.ts";
 import { buildClusterLog, PASSWORD } from "#test/unit/agent/cluster/bootstrap/recovery-fixture.ts";
+import * as level6 from "#agent/cluster/bootstrap/recovery/level-6/registry-copy-chunks.ts";
 
 const CLIENT = "12D3KooWAsker";
 const ADMIN = { username: "admin", password: PASSWORD };
@@ -182,5 +184,36 @@ describe("authentication", () => {
     await expect(
       authenticateForCopy({ scram, self: CLIENT }, channel, { credentials: ADMIN, reply }, NEVER),
     ).rejects.toMatchObject({ failure: { code: "access_denied" } });
+  });
+});
+
+describe("the chunks of 0.6.0", () => {
+  async function pullFirst(channel: NonMemberChannel, offset = 0) {
+    await channel.send({ offset });
+    return receiveResponse(channel, level6.Chunk, NEVER);
+  }
+
+  test("end with the copy", async () => {
+    await expect(pullFirst(await authenticatedChannel(), 10_000_000)).rejects.toMatchObject({
+      failure: { code: "internal_error" },
+    });
+  });
+
+  test("resume on a new channel", async () => {
+    const entries = await buildClusterLog((log) => {
+      for (let i = 0; i < 1500; i += 1)
+        log.must({ type: "zone.create", name: randomBytes(90).toString("base64") });
+    });
+    holder.copy = { ...holder.copy, state: emptyState() };
+    for (const entry of entries) applyEntry(holder.copy.state, entry);
+    const channel = await authenticatedChannel();
+    const first = await pullFirst(channel);
+    await channel[Symbol.asyncDispose]();
+
+    const reconnect = vi.fn<() => Promise<NonMemberChannel>>(authenticatedChannel);
+    const packed = await joinChunks(level6.pullChunks(first, { channel, reconnect }, NEVER), Infinity);
+    expect(reconnect).toHaveBeenCalledOnce();
+    const state = await unpackCopy({ ...first, packed }, ZSTD, holder.clock);
+    expect(state.zones).toEqual(holder.copy.state.zones);
   });
 });
