@@ -18,6 +18,7 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
+import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 // Tests the cluster CA with three agents: a new one, one with a self-signed certificate from an older version, and one
 // with an operator-supplied certificate.
@@ -84,7 +85,7 @@ async function extendDefaultCa(): Promise<void> {
   const expectedIssue = {
     kind: "certificate_self_signed",
     hosts: [older.name],
-    command: "muster ca extend",
+    command: mentioned("muster ca extend"),
   };
   await expect.poll(listed, SOON).toMatchObject([expectedIssue]);
   expect(await runShellOn(older, expectedIssue.command)).toContain("issues certificates to all hosts");

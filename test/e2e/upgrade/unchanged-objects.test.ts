@@ -78,7 +78,11 @@ async function emptyTablesOf({ hosts }: OldCluster): Promise<string[]> {
   return names.filter((name) => !EMPTY_TABLES.includes(name) && stored[name]?.length === 0);
 }
 
+/** The databases whose ports 0.4.0 chose. */
+const WITH_CHOSEN_PORTS = new Set(["cache", "ledger", "orders", "shop"]);
+
 interface Change {
+  readonly name: string;
   readonly action: string;
   readonly fields?: readonly { field: string; from: unknown; to: unknown }[];
 }
@@ -89,11 +93,13 @@ interface Change {
  */
 async function planOf(cluster: OldCluster, fileAndFlags: string, cli: string): Promise<Change[]> {
   const { changes } = JSON.parse(await cluster.muster(`apply --dry-run --json -f ${fileAndFlags}`, { cli }));
-  const isReset = ({ action, fields = [] }: Change) =>
+  const isReset = ({ name, action, fields = [] }: Change) =>
     action === "change" &&
     fields.length > 0 &&
     fields.every(({ field, from, to }) =>
-      field === "port" ? from === null : to === null && EXPLICIT_FIELDS.includes(field),
+      field === "port"
+        ? from === null && WITH_CHOSEN_PORTS.has(name)
+        : to === null && EXPLICIT_FIELDS.includes(field),
     );
   return (changes as Change[]).filter((change) => !isReset(change));
 }
