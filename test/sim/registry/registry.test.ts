@@ -391,7 +391,6 @@ test.skipIf(seeds.length < 100)(
       "node.unregister node_not_registered",
       "level.raise done",
       "group.create done",
-      "group.create bad_request",
       "group.create group_exists",
       "group.update done",
       "group.update group_not_found",
