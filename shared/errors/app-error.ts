@@ -159,7 +159,7 @@ const MESSAGES: MessageFormatters = {
   limit_reached: ({ what, limit }) => `the limit is ${limit} ${what}; remove some first`,
 };
 
-/** Whether a call failed because the other host did not answer. */
+/** Whether a call failed because the other host did not respond. */
 export function isPeerLost(error: unknown): error is AppError {
   return isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
 }
