@@ -25,6 +25,11 @@ export function reserveOf({ totalBytes }: DiskSpace): number {
   return Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_FRACTION);
 }
 
+/** Returns the space that backups and copies may take. Negative once the reserve is in use. */
+export function spareBytesOf(disk: DiskSpace): number {
+  return disk.freeBytes - reserveOf(disk);
+}
+
 export function isLowOnSpace(disk: DiskSpace): boolean {
   return disk.freeBytes < LOW_SPACE_FACTOR * reserveOf(disk);
 }

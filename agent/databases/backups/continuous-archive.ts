@@ -1,4 +1,4 @@
-import type { ArchiveDriver, LogState } from "#agent/databases/engines/archive-interface.ts";
+import type { ArchiveDriver, LogNeed, LogState } from "#agent/databases/engines/archive-interface.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import { readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
@@ -13,6 +13,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { LogPosition } from "#shared/model/log-archive.ts";
 import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
@@ -52,8 +53,9 @@ export class ContinuousArchive implements AsyncDisposable {
   readonly #stop = new AbortController();
   readonly #sinceMs: number;
   #queue: Promise<unknown> = Promise.resolve();
-  /** The timeline on which this replica was last seen as the primary. Null while it is a standby. */
-  #timeline: number | null = null;
+  /** The end of the log when this replica was last seen as the primary. Null while it is a standby. */
+  #end: LogPosition | null = null;
+  #isBackingUp = false;
   #shipper: LogShipper | null = null;
   /** Whether the store has no backup whose log this primary can continue. */
   #lacksBackup = false;
@@ -147,6 +149,10 @@ export class ContinuousArchive implements AsyncDisposable {
     return null;
   }
 
+  get #timeline(): number | null {
+    return this.#end?.history.timeline ?? null;
+  }
+
   get #set() {
     return appliedSetOf(this.#deps.registry.state, this.#database.uuid);
   }
@@ -193,15 +199,17 @@ export class ContinuousArchive implements AsyncDisposable {
 
   async #runRound(signal: AbortSignal): Promise<number> {
     const { clock } = this.#deps;
+    this.#retainLog();
     if (this.#intervalMs === 0) return ROUND_MS;
     const stateMs = clock.now();
     const state = await this.#database.driver.inspect().catch((error: unknown) => {
       if (error instanceof EngineUnreachable) return null;
       throw error;
     });
-    const timeline = state?.end.history.timeline ?? null;
-    if (timeline !== this.#timeline) {
-      [this.#timeline, this.#shipper, this.#lacksBackup] = [timeline, null, false];
+    const [before, timeline] = [this.#timeline, state?.end.history.timeline ?? null];
+    this.#end = state?.end ?? null;
+    if (timeline !== before) {
+      [this.#shipper, this.#lacksBackup] = [null, false];
       // Another primary may have stored backups and batches meanwhile.
       if (timeline !== null) this.#series.invalidate();
     }
@@ -217,6 +225,23 @@ export class ContinuousArchive implements AsyncDisposable {
     this.#failure = null;
     if (!wasKnown) return 0;
     return this.#lacksBackup && this.#cause !== null ? RETRY_MS : ROUND_MS;
+  }
+
+  #retainLog(): void {
+    this.#database.driver.retain(this.#need);
+  }
+
+  get #need(): LogNeed {
+    const { refusal, isProvisional } = this.#setting;
+    // A backup's log begins where its copy ends, however long its upload takes.
+    if (this.#isBackingUp && this.#intervalMs !== 0) return "unknown";
+    if (refusal === undefined && (isProvisional === true || this.#set === undefined)) return "unknown";
+    if (this.#intervalMs === 0) return "nothing";
+    const [end, shipper] = [this.#end, this.#shipper];
+    if (end === null || !this.#series.isKnown) return "unknown";
+    if (this.#lacksBackup) return { timeline: end.history.timeline, lsn: end.lsn };
+    const lsn = shipper?.backup === this.#series.continuable?.id ? (shipper?.resumeLsnOf(end) ?? null) : null;
+    return lsn === null ? "unknown" : { timeline: end.history.timeline, lsn };
   }
 
   async #ship(state: LogState, stateMs: number, signal: AbortSignal): Promise<void> {
@@ -237,7 +262,11 @@ export class ContinuousArchive implements AsyncDisposable {
     if (backup?.log === undefined) return null;
     if (backup.log.generation !== ((await this.#requireReport()).generation?.index ?? 0)) return null;
     return new LogShipper(
-      { driver: this.#database.driver, save: (...args) => this.#series.saveBatch(...args) },
+      {
+        driver: this.#database.driver,
+        save: (...args) => this.#series.saveBatch(...args),
+        onStored: () => this.#retainLog(),
+      },
       { backup, start: backup.log.end, last: await this.#series.lastBatchOf(backup, signal) },
     );
   }
@@ -259,6 +288,9 @@ export class ContinuousArchive implements AsyncDisposable {
     const taken = new Set((await this.#series.list(signal)).map(({ id }) => id));
     if (encryptionKeyFile !== undefined) await readKeys(encryptionKeyFile);
     const { version: engineVersion, position, generation, dataBytes = 0 } = await this.#requireReport();
+    this.#isBackingUp = true;
+    using _backingUp = { [Symbol.dispose]: () => void (this.#isBackingUp = false) };
+    this.#retainLog();
     await using spool = await driver.backUp(signal);
     const [at, host] = [clock.now(), nameOf(registry.state, self)];
     if (this.#shipper?.ended === null) await this.flush(OVERLAP_MS_MAX, false);

@@ -23,6 +23,8 @@ interface Deps {
   readonly driver: Pick<ArchiveDriver, "resumeLsnOf" | "mark" | "pack">;
   /** Stores a batch. `totalBytes` is that of the batches before it. */
   readonly save: (batch: NewBatch, files: Files, signal: AbortSignal) => Promise<LogBatch>;
+  /** Called after each batch, as one call of `ship` can take many. */
+  readonly onStored?: () => void;
 }
 
 interface Options {
@@ -64,7 +66,7 @@ export class LogShipper {
     { stateMs, neededMs }: { readonly stateMs: number; readonly neededMs: number },
     signal: AbortSignal,
   ): Promise<void> {
-    const fromLsn = this.#resumeLsnOf(state.end);
+    const fromLsn = this.resumeLsnOf(state.end);
     if (fromLsn === null) this.ended = "unrelated";
     if (fromLsn === null || this.ended !== null) return;
     const isIdle = state.commits === this.#commits;
@@ -79,14 +81,15 @@ export class LogShipper {
       await this.#append({ ...this.#last, at: stateMs }, { directory: "", files: [] }, signal);
   }
 
-  #resumeLsnOf(primary: LogPosition): number | null {
+  /** Returns the LSN from which the store lacks the primary's log, or null if that is unrelated. */
+  resumeLsnOf(primary: LogPosition): number | null {
     const { start } = this.#options;
     return this.#deps.driver.resumeLsnOf(start, this.#last?.end ?? start, primary);
   }
 
   async #shipThrough(mark: LogMark, signal: AbortSignal): Promise<void> {
     try {
-      for (let fromLsn; (fromLsn = this.#resumeLsnOf(mark.end) ?? Infinity) < mark.end.lsn;) {
+      for (let fromLsn; (fromLsn = this.resumeLsnOf(mark.end) ?? Infinity) < mark.end.lsn;) {
         await using spool = await this.#deps.driver.pack(fromLsn, mark, signal);
         const isLast = spool.end.lsn >= mark.end.lsn;
         const reached = isLast
@@ -109,5 +112,6 @@ export class LogShipper {
     const { id: previous = null, number: count = 0, totalBytes = 0 } = this.#last ?? {};
     const batch = { backup: this.backup, previous, at, end, reachedLsn, number: count + 1, totalBytes };
     this.#last = await this.#deps.save({ ...batch, id: newBatchId(batch) }, files, signal);
+    this.#deps.onStored?.();
   }
 }

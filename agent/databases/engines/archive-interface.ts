@@ -16,7 +16,7 @@ export interface LogState {
   readonly end: LogPosition;
   /** Changes whenever a transaction ends. */
   readonly commits: string;
-  /** How much log should wait for the archive at most, so that the primary discards none of it. */
+  /** The most log that one batch has. */
   readonly batchBytes: number;
 }
 
@@ -26,6 +26,9 @@ export interface LogMark extends LogState {
   /** An LSN that a complete replay reaches. */
   readonly reachedLsn: number;
 }
+
+/** The part of its log that a primary must keep for the archive. With `unknown`, it keeps what it has kept so far. */
+export type LogNeed = "nothing" | "unknown" | { readonly timeline: number; readonly lsn: number };
 
 export interface Replay {
   /** A private directory with the files of a backup and its batches. The recovered data takes their place. */
@@ -42,6 +45,8 @@ export interface ArchiveDriver {
   inspect(): Promise<LogState | null>;
   /** Returns the LSN from which the primary continues a backup's archive, or null if it cannot. */
   resumeLsnOf(backup: LogPosition, archived: LogPosition, primary: LogPosition): number | null;
+  /** Has the primary, and the replicas that may succeed it, keep a part of the log as far as their disks allow. */
+  retain(need: LogNeed): void;
   mark(): Promise<LogMark>;
   /** Packs one batch of the log from an LSN toward a mark. Rejects with `LogDiscarded`. */
   pack(fromLsn: number, mark: LogMark, signal: AbortSignal): Promise<Spool>;

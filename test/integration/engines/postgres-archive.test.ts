@@ -217,7 +217,7 @@ describe.runIf(HAS_TOOLS)("PostgreSQL's archive", { timeout: 180_000 }, () => {
     await expect(backUp(primary)).rejects.toThrow(`is damaged: there are invalid pages in ${path}`);
   });
 
-  test("a store that is down holds no WAL back, and the gap is noticed", async () => {
+  test("WAL that no slot holds is discarded, and the gap is noticed", async () => {
     const [primary] = await set.form(1);
     await backUp(primary);
     const ship = await shipperAt(primary);

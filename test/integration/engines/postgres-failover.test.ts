@@ -5,7 +5,6 @@ import { join } from "node:path";
 import type { Client } from "pg";
 import { describe, expect, test, vi } from "vitest";
 
-import { Diverged } from "#agent/databases/engines/engine-interface.ts";
 import { writeLeaseFile } from "#agent/databases/engines/lease-file.ts";
 import { installationOf } from "#agent/databases/engines/postgres/installations.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
@@ -247,23 +246,6 @@ describe("rejoining", () => {
       }
     },
   );
-
-  test("a replica that is away holds back a bounded amount of WAL, and then needs a new copy (patroni#1941, patroni#280)", async () => {
-    await using set = new PostgresSet({ "muster.disk": 2 ** 29 });
-    set.durability = "fast";
-    const [a, b] = await set.form(2);
-    await b.kill();
-    await using session = await a.connect();
-    for (let n = 0; n < 24; n += 1) {
-      await session.client.query("SELECT pg_logical_emit_message(true, 'ballast', repeat('x', 16000000))");
-      if (n % 4 === 3) await a.control.checkpoint();
-    }
-    const segments = (await readdir(join(a.workDir, "data", "pg_wal"))).filter((name) => name.length === 24);
-    expect(segments.length).toBeLessThanOrEqual(12);
-    await b.restart();
-    const failure = await b.engine.configure(set.desiredOf(b)).catch((error: unknown) => error);
-    expect(failure).toEqual(new Diverged("the primary no longer has the WAL that the replica needs"));
-  });
 
   test("a server that cannot open as a standby, after a crash amid many subtransactions, is promoted", async () => {
     await using set = new PostgresSet();

@@ -1,6 +1,6 @@
 import type { DesiredEngineState, Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { WalExtent } from "#shared/databases/engines/postgres/rejoin.ts";
-import type { GuardReply, GuardRequest } from "./guard/messages.ts";
+import type { GuardReply, GuardRequest, GuardState } from "./guard/messages.ts";
 import type { DiskSpace } from "#agent/lib/files/disk-space.ts";
 
 /** What a running server says about itself. */
@@ -38,8 +38,16 @@ export type PeerStatus = { readonly major: number } & (
   | ({ readonly isInRecovery: false; readonly oldestLsn: number } & WalExtent)
 );
 
+/** Holds the WAL that others need, in the background. */
+interface WalKeeper {
+  readonly warning: string | null;
+  observe(desired: DesiredEngineState | undefined, guard: GuardState, server: ServerStatus | null): void;
+}
+
 /** The driver's access to one replica. Every call has a deadline, and rejects with `EngineUnreachable` after it. */
 export interface PostgresControl extends AsyncDisposable {
+  /** Absent if the server keeps only a fixed amount of WAL. */
+  readonly walRetention?: WalKeeper;
   guard(request: GuardRequest, timeoutMs?: number): Promise<GuardReply>;
   /** Writes the lease file. See ../lease-file.ts. */
   storeLease(lease: Lease): Promise<void>;

@@ -64,6 +64,8 @@ export class PostgresEngine implements Engine {
     this.#isSilent = false;
     this.#following.watch(snapshot);
     this.#keepNameCurrent(snapshot);
+    const { walRetention } = this.#replica.control;
+    walRetention?.observe(this.#configuration.applied?.desired, snapshot.guard, snapshot.server);
     return reportOf(snapshot, {
       uuid: this.#replica.uuid,
       desired: this.#configuration.applied?.desired ?? null,
@@ -72,7 +74,7 @@ export class PostgresEngine implements Engine {
       obstacle: this.#following.obstacle,
       hasStreamed: this.#following.streamedServer === snapshot.guard.server,
       transactionsPerSecond: this.#rateOf(snapshot),
-      warning: this.#configuration.warning,
+      warning: this.#configuration.warning ?? walRetention?.warning ?? null,
     });
   }
 

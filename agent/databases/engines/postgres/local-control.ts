@@ -16,6 +16,7 @@ import type { GuardReply, GuardRequest } from "./guard/messages.ts";
 import { statusOfClosed } from "./closed-status.ts";
 import { NotAccepting, Session } from "./session.ts";
 import { queryPeerStatus, queryStatus } from "./status-queries.ts";
+import { WalRetention } from "./wal-retention.ts";
 import { clientOptionsOf } from "#agent/lib/database-socket.ts";
 import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 import type { TlsFiles } from "./cluster-tls.ts";
@@ -30,6 +31,7 @@ interface Deps {
 
 /** Reaches a replica through the unix sockets in its directory. */
 export class LocalControl implements PostgresControl {
+  readonly walRetention: WalRetention;
   readonly #deps: Deps;
   readonly #workDir: string;
   readonly #port: number;
@@ -41,6 +43,12 @@ export class LocalControl implements PostgresControl {
     this.#deps = deps;
     this.#workDir = workDir;
     this.#port = port;
+    this.walRetention = new WalRetention({
+      clock: deps.clock,
+      inStatusSession: (work) => this.inStatusSession(work),
+      open: () => this.#open(),
+      openPeer: (address, desired) => this.#openPeer(address, desired),
+    });
   }
 
   guard(request: GuardRequest, timeoutMs = ENGINE_RESPONSE_MS_MAX): Promise<GuardReply> {

@@ -22,7 +22,10 @@ const RESERVED: readonly (readonly [RegExp, string])[] = [
     "logical replication slots would be lost in a failover, so muster keeps the level at replica",
   ],
   [/^(?:fsync|full_page_writes|data_sync_retry)$/, "another value would let a power cut corrupt the data"],
-  [/^(?:wal_keep_size|max_slot_wal_keep_size)$/, "it follows from the database's `disk`"],
+  [
+    /^(?:wal_keep_size|max_slot_wal_keep_size)$/,
+    "it follows from the database's `disk`, and from the free disk space",
+  ],
   [/^ssl(?:_(?:cert|key|ca|crl|dh_params)_(?:file|dir))?$/, "use the database's `tls`"],
   [
     /^(?:archive_|recovery_(?!prefetch)|primary_|unix_socket_|include|muster\.)|_(?:command|file|directory)$/,

@@ -77,7 +77,7 @@ function sizedSettingsOf(cfg: DesiredEngineState["cfg"]): Settings {
   const { memoryBytes, diskBytes } = postgresOptionsOf(cfg);
   const share = (bytes: number, minMib: number, maxMib = Infinity): string =>
     `${Math.min(maxMib, Math.max(minMib, Math.floor(bytes / MIB)))}MB`;
-  // Replicas have no replication slots. Every server keeps this much WAL for them instead, as any may become primary.
+  // A new slot cannot reach back, so every server keeps this much anyway. The slots' limit rises from here: wal-retention.ts.
   const wal = share(diskBytes / 8, 64);
   return {
     shared_buffers: share(memoryBytes / 4, 8),

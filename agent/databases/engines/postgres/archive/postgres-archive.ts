@@ -6,6 +6,7 @@ import {
   LogDiscarded,
   type ArchiveDriver,
   type LogMark,
+  type LogNeed,
   type LogState,
   type Replay,
   type Spool,
@@ -30,16 +31,15 @@ import {
   segmentNameIn,
   segmentStartOf,
 } from "#shared/databases/engines/postgres/wal-archive.ts";
+import { spareBytesOf } from "#shared/instances/disk-space-reserve.ts";
 import { ENGINE_CALL_MS } from "#shared/lib/limits.ts";
 import type { LogPosition } from "#shared/model/log-archive.ts";
 
-// PostgreSQL's own archiver is off. Every replica keeps `wal_keep_size` of WAL anyway, so whichever is the primary can go on
-// where the archive ends, and an archive that fails holds no WAL back.
+// PostgreSQL's own archiver is off. Every replica has a slot for the archive instead, so whichever is the primary can go on
+// where the archive ends, and an archive that fails cannot fill a disk.
 
 const WORK_MS_MAX = 24 * 3_600_000;
 const SPACE_CHECK_MS = 500;
-/** Work is canceled when less disk space than this is left, because a primary stops on a full disk. */
-const FREE_BYTES_MIN = 256 * 2 ** 20;
 const BATCH_SEGMENTS_MAX = 16;
 const FILES_MAX = 100_000;
 /** The files that are taken from a repository. All batches share the `archive.info` of their backup. */
@@ -60,7 +60,7 @@ interface StateRow extends Pick<LogPosition, "systemId" | "lsn">, Pick<LogState,
 
 interface Deps {
   readonly clock: Clock;
-  readonly control: Pick<LocalControl, "guard" | "inStatusSession" | "openSession">;
+  readonly control: Pick<LocalControl, "guard" | "inStatusSession" | "openSession" | "walRetention">;
 }
 
 type Kind = keyof typeof ARCHIVE_DIRECTORIES;
@@ -94,6 +94,10 @@ export class PostgresArchive implements ArchiveDriver {
     const { systemId, lsn, commits, keptBytes } = row;
     const batchBytes = Math.min(BATCH_SEGMENTS_MAX * SEGMENT_BYTES, segmentStartOf(keptBytes / 4));
     return { end: { systemId, history, lsn }, commits, batchBytes: Math.max(SEGMENT_BYTES, batchBytes) };
+  }
+
+  retain(need: LogNeed): void {
+    this.#deps.control.walRetention.archive = need;
   }
 
   async mark(): Promise<LogMark> {
@@ -199,8 +203,7 @@ export class PostgresArchive implements ArchiveDriver {
     const { clock, control } = this.#deps;
     const ended = new AbortController();
     const watchSpace = async (): Promise<never> => {
-      while ((await this.#root.diskSpace()).freeBytes >= FREE_BYTES_MIN)
-        await clock.sleep(SPACE_CHECK_MS, ended.signal);
+      while (spareBytesOf(await this.#root.diskSpace()) >= 0) await clock.sleep(SPACE_CHECK_MS, ended.signal);
       throw new Error(`${this.#root.text} has too little free space`);
     };
     try {
