@@ -155,6 +155,20 @@ test.each(["guard", "watchdog"])(
   },
 );
 
+test("a restarted watchdog continues a primary that its predecessor had yet to continue", async () => {
+  await startRedis();
+  const { guard } = await lease(8000);
+  await watchdog.kill();
+  // The state after a guard was killed and replaced: the recorded guard runs, and Redis is stopped.
+  process.kill(target.process.pid, "SIGSTOP");
+  await vi.waitUntil(isStopped, LONG);
+  restartWatchdog();
+  await call({ type: "renew", untilMs: uptimeMs() + 60_000 });
+  await vi.waitUntil(async () => !(await isStopped()), { timeout: 5000 });
+  await currentGuard(guard);
+  expect(await send("INCR", "a")).toBe(1);
+});
+
 test("a primary that the guard cannot signal is stopped and continued through its signal pipes", async () => {
   await promisify(execFile)("mkfifo", ["STOP", "CONT"], { cwd: directory });
   await startRedis([], { signalPipes: directory }, ["perl", LAUNCHER, directory]);

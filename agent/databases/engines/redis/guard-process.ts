@@ -66,7 +66,8 @@ export class GuardProcess {
       this.isArmed = false;
       if (!mayHaveSignaled) return this.#ended.reject(new GuardUnavailable(`exit code ${code}`));
       this.#ended.reject(new Error("the lease guard was killed"));
-      if (!this.#isDismissed) onKilled();
+      // Only a dismissal ends it with 0. A guard can be killed before it has obeyed one.
+      if (!this.#isDismissed || code !== 0) onKilled();
     });
     this.identity = child.pid === undefined ? null : identify(child.pid);
     this.renew(this.#untilMs);

@@ -15,7 +15,6 @@ import { LeaseGuard } from "#agent/databases/engines/redis/lease-guard.ts";
 import { parseInfo } from "#agent/databases/engines/redis/parse-info.ts";
 import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
 import { EXTRA_CONNECTIONS } from "#agent/databases/engines/redis/raise-maxclients.ts";
-import type { ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -117,11 +116,6 @@ export class LeaseEnforcer {
 
   get #needsGuard(): boolean {
     return this.#state.type === "leased" && !this.#deps.isAlone();
-  }
-
-  inheritGuards(processes: readonly ProcessIdentity[]): void {
-    this.guard.inherit(processes);
-    this.#tick();
   }
 
   /** Fences Redis if it turns out to accept writes without a lease. */

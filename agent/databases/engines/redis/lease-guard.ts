@@ -5,11 +5,14 @@ import type { Target } from "./watchdog-messages.ts";
 import { isAlive, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
+import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import type { Command } from "./fence-commands.ts";
 import { DISMISS, GuardProcess, GuardUnavailable } from "./guard-process.ts";
 
 /** The delay after a guard could not be run at all. */
 const UNAVAILABLE_RETRY_MS = 10_000;
+/** A guard without a watchdog exits soon after its lease has ended. */
+const INHERITED_MS_MAX = ENGINE_RESTART_GRACE_MS + ENGINE_LEASE_MS;
 
 interface Deps {
   readonly target: () => Target;
@@ -64,10 +67,19 @@ export class LeaseGuard {
     return this.problem !== null || this.#attempts.at(-1)?.hasFence === true;
   }
 
-  /** Takes over the guards of the previous watchdog. */
+  /**
+   * Takes over the guards of the previous watchdog. That may have died before it continued Redis, or before it recorded
+   * a guard, and no exit of its guards is reported here. So Redis counts as stopped for as long as any can be left.
+   */
   inherit(processes: readonly ProcessIdentity[]): void {
     this.#inherited = processes;
-    this.mayHaveStopped ||= !processes.every(isAlive);
+    const untilMs = uptimeMs() + INHERITED_MS_MAX;
+    const suspect = (): void => {
+      this.mayHaveStopped = true;
+      this.#deps.onChange();
+      if (uptimeMs() < untilMs) setTimeout(suspect, ENGINE_FENCE_MS).unref();
+    };
+    suspect();
   }
 
   renew(untilMs: number): void {
@@ -124,7 +136,7 @@ export class LeaseGuard {
     const { fence, logIn, onChange } = this.#deps;
     const replace = (): void => {
       [attempt.hasFence, attempt.replaceAtMs] = [false, 0];
-      if (this.#attempts.includes(attempt)) onChange();
+      onChange();
     };
     const onKilled = (): void => {
       this.mayHaveStopped = true;

@@ -72,7 +72,7 @@ export class RedisLeases implements LeaseHandler<"redis">, LeaseEnforcement {
   /** Continues where the previous watchdog ended, unless the agent has sent something newer. */
   async #resume({ leaseFile, target, guards }: StoredPrimary): Promise<void> {
     if (!this.#enforcers.has(leaseFile)) await this.call({ type: "watch", leaseFile, target });
-    (await this.#enforcerOf(leaseFile))?.inheritGuards(guards);
+    (await this.#enforcerOf(leaseFile))?.guard.inherit(guards);
   }
 
   async call(request: RedisRequest): Promise<Omit<WatchdogResponse, "id">> {
