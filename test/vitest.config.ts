@@ -64,6 +64,7 @@ const together = { maxWorkers: 4, sequence: { groupOrder: 1 } };
 const ALONE = [
   "test/e2e/cluster/disk-full-or-frozen.test.ts",
   "test/e2e/databases/declared-replica-sets.test.ts",
+  "test/e2e/databases/stalled-processes.test.ts",
   "test/e2e/cluster/partial-mesh.test.ts",
   // Sharding keeps many databases busy. With Linux's autogroup scheduling, each of them gets as much CPU as all agents
   // and tests together, because it has its own session.

@@ -10,6 +10,7 @@ import type { ConfigVersion } from "#shared/registry/records/database-config.ts"
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { mayConfirmMore } from "#shared/databases/ha/confirmations.ts";
 import { currentGenerationReport } from "#shared/databases/ha/data-position.ts";
 import { reasonField } from "#shared/databases/ha/desired-replication-role.ts";
 import { POLL_MS, RETRY_MS, STALL_MS } from "#shared/databases/ha/timing.ts";
@@ -150,7 +151,7 @@ export class PrimaryController implements Controller {
       quorum: supportsWriteQuorum(own[0]?.engine, set) ? quorumOf(applied, set, master) : null,
       failover: state.cluster?.settings.automaticFailover ?? true,
       reportOf,
-      predatesRestore: (node) => polled(node) !== reportOf(node),
+      predatesRestore: (node) => polled(node) !== reportOf(node) && !mayConfirmMore(master, polled(node)),
       isPending: (node) => this.#poller.isPending(peers.get(node) ?? "", reportsValidFromMs),
     });
     if (step === null) return;

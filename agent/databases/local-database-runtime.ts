@@ -17,6 +17,8 @@ import type { EngineDriver, HostedEngine, HostingOptions } from "./engines/engin
 import { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { SetTerm } from "#shared/databases/ha/desired-replication-role.ts";
 import { isBusy } from "#shared/databases/ha/step-primary.ts";
+import { isLoading } from "#shared/databases/ha/readiness.ts";
+import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
 import { REPORT_MS } from "#shared/databases/ha/timing.ts";
 import { FAILSAFE_LEASE_MS } from "#shared/lib/limits.ts";
 import { mayReplacePrimary } from "#shared/databases/ha/failsafe-delegation.ts";
@@ -291,6 +293,7 @@ export class Database implements AsyncDisposable {
       fault === null
         ? describeBlockedElection(this.#registry.state, this.uuid, {
             dataBytes: report?.dataBytes,
+            isEmpty: report !== null && !isLoading(report) && !holdsData(report, this.kind),
             generation: this.#localState.current.generation,
             until: report?.dataAt === undefined ? undefined : new Date(report.dataAt).toISOString(),
           })
@@ -336,12 +339,13 @@ export class Database implements AsyncDisposable {
 
   /** Returns the engine's report, or null if the engine does not respond in time. */
   async #report(): Promise<EngineReport | null> {
+    const { confirmsFrom } = this.#loop.state.config;
     this.#pendingReport ??= this.engine
       .report()
       .then(
         (report) => {
           this.#accessError = null;
-          return report;
+          return { ...report, confirmsFrom };
         },
         (error: unknown) => {
           const isSilent = error instanceof EngineUnreachable && !error.needsOperator;

@@ -25,6 +25,10 @@ const LocalState = Type.Object({
   renewedBy: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
   /** The backup restore that the data descends from, if any. */
   generation: Type.Optional(Generation),
+  /** The last election for which the database stopped confirming writes, and the cluster's incarnation then. */
+  stoppedConfirming: Type.Optional(
+    Type.Object({ replicaset: Type.String(), term: Type.Integer(), incarnation: Type.Integer() }),
+  ),
   /** The replica set and term for which this agent last granted a failsafe lease. */
   consented: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
 });

@@ -122,6 +122,8 @@ const CommonReport = Type.Object({
   agreed: Type.Optional(Type.Literal(true)),
   /** The host grants no more failsafe leases to the primaries before this term. */
   refusesBelow: Type.Optional(Type.Integer({ minimum: 0 })),
+  /** Since before this report, the replica has confirmed no write of a primary before this term. */
+  confirmsFrom: Type.Optional(Type.Integer({ minimum: 0 })),
   /** Absent if the database has no buckets and does not run vshard. */
   sharding: Type.Optional(ShardingReport),
   /** The size of the database's data: in memory, or on disk with the trait `hasStorageFields`. */

@@ -40,6 +40,7 @@ import { benchEventLoopBlocks } from "#test/bench/event-loop-blocks.ts";
 import { benchTransfers } from "#test/bench/transfer-rate.ts";
 import { benchLoadBalancer } from "#test/bench/load-balancer.ts";
 import { benchBesidePatroni } from "#test/bench/postgres/beside-patroni.ts";
+import { benchSafeFailover } from "#test/bench/safe-failover.ts";
 import { benchSoak } from "#test/bench/soak/soak.ts";
 import { benchMajorUpgrade } from "#test/bench/postgres/major-upgrade.ts";
 
@@ -104,6 +105,7 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   },
   failover: () => withFleet((fleet) => benchLeaderFailover(report, fleet, 5 * runs)),
   "failover-engines": () => withFleet((fleet) => benchDatabaseFailover(report, fleet, Number(values.rounds))),
+  "failover-safe": () => benchSafeFailover(report, Number(values.rounds)),
   forwarding: () => benchRedisProxy(report, runs, seconds),
   balancer: () => withFleet((fleet) => benchLoadBalancer(report, fleet, runs)),
   clients: () => withFleet((fleet) => benchRedisClientFailover(report, fleet, Number(values.rounds))),

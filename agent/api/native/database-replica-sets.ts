@@ -9,6 +9,7 @@ import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
 
 import { databaseView } from "./database-view.ts";
 import { backupJobOnBestNode } from "./database-list-and-backups.ts";
+import { requireForcible } from "./forced-promotion.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { jobStarter, requireDatabase } from "./database-lookup.ts";
@@ -45,7 +46,10 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
       `Promotes the replica on the host \`to\`, or by default the best candidate. With \`force\`, the replica is promoted even if it is behind, and the writes it has not received are lost. ${JOB_NOTE}`,
     )
     .handle(async (request, reply) => {
-      const { id: replicaset, name } = requireDatabase(queries, request.params.set);
+      const database = requireDatabase(queries, request.params.set);
+      const { id: replicaset, name } = database;
+      const { force, to } = request.body ?? {};
+      if (force === true && to !== undefined) await requireForcible(deps, database, to);
       const order = { what: "switch_database", replicaset, ...request.body } as const;
       return startJob(request, reply, databaseJobSpec(order, name));
     });

@@ -52,6 +52,13 @@ export interface Engine extends AsyncDisposable {
    */
   fenceWrites(): Promise<Position | null>;
   /**
+   * Makes the database read-only, and ends its replication from any source. From then on it confirms no write, even
+   * after a restart, until `configure` names a primary. Throws `StillLoading`.
+   *
+   * @param desired Names the database itself as primary.
+   */
+  stopConfirming(desired: DesiredEngineState): Promise<void>;
+  /**
    * Makes the database writable once it reaches position `after` (null: immediately). On timeout, rejects with
    * `NotCaughtUp` and stays read-only. When a given lease expires, the database fences itself, even if the agent is
    * dead.

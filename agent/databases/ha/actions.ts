@@ -211,6 +211,27 @@ export class DatabaseActions implements Executors {
     return assignment.master === null ? describeDivergence(uuid) : null;
   }
 
+  async stopConfirming({ assignment, term }: Params<"stopConfirming">) {
+    const { engine, localState, registry } = this.#deps;
+    const { replicaset } = assignment;
+    const { uuid, follows, applied, stoppedConfirming: before } = localState.current;
+    const incarnation = registry.state.cluster?.incarnation ?? 0;
+    const isLater =
+      before?.incarnation !== incarnation || before.replicaset !== replicaset || before.term < term;
+    // The newest options may be rejected.
+    const own = assignment.desiredState(uuid, applied);
+    if (own === null) throw new Error("the replica has left the replica set");
+    const [stored, stopped] = [
+      localState.change({
+        stoppedConfirming: isLater ? { replicaset, term, incarnation } : before,
+        ...(follows?.replicaset === replicaset && { follows: { replicaset, master: uuid } }),
+      }),
+      engine.stopConfirming(own),
+    ];
+    await Promise.allSettled([stored, stopped]);
+    await Promise.all([stored, stopped]);
+  }
+
   async detach({ assignment, generation, canResync }: Params<"detach">) {
     const { engine, localState, reinitializer } = this.#deps;
     if (await reinitializer.isEmpty()) return localState.change({ generation });

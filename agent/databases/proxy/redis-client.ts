@@ -3,13 +3,12 @@ import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { serverStateOf, type ServerState } from "#shared/databases/proxy/replica-durability.ts";
 import type { Server } from "#shared/databases/proxy/control-messages.ts";
 
-/** Keep-alive interval, since Redis may close idle connections. A longer silence reveals a stall. */
-export const PING_EVERY_MS = 1000;
+/** Keep-alive interval, since Redis may close idle connections. */
+const PING_EVERY_MS = 1000;
 const CONNECT_MS_MAX = 5000;
 const TCP_KEEP_ALIVE_MS = 5000;
 
 interface Events {
-  readonly onPong?: () => void;
   /** Called when the connection has ended, or Redis has refused a keep-alive PING. */
   readonly onError?: (error: unknown) => void;
 }
@@ -20,13 +19,13 @@ export class RedisClient {
   readonly ready: Promise<unknown>;
   readonly #connection: PipelineConnection;
 
-  constructor({ login, ...endpoint }: Server, { onPong, onError }: Events = {}) {
+  constructor({ login, ...endpoint }: Server, { onError }: Events = {}) {
     this.#connection = new PipelineConnection(endpoint, () => socket.setTimeout(0));
     const { socket, closed } = this.#connection;
     socket.setKeepAlive(true, TCP_KEEP_ALIVE_MS).setTimeout(CONNECT_MS_MAX);
     const ping = setTimeout(() => {
       void this.sendCommand(["PING"])
-        .then(onPong, (error: unknown) => onError?.(error))
+        .catch((error: unknown) => onError?.(error))
         .then(() => this.isOpen && ping.refresh());
     }, PING_EVERY_MS);
     void closed.finally(() => clearTimeout(ping)).then(onError);

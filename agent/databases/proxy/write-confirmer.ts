@@ -7,10 +7,9 @@ import type { Route, ConfirmationConfig } from "#shared/databases/proxy/control-
 import type { ConfirmationGate } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 import { writeCommandClassifier } from "#shared/databases/proxy/redis-write-commands.ts";
 import { serverStateOf } from "#shared/databases/proxy/replica-durability.ts";
-import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-import { PING_EVERY_MS, RedisClient } from "./redis-client.ts";
+import { RedisClient } from "./redis-client.ts";
 import { ReplicaProbes } from "./replica-durable-offsets.ts";
 
 /** Maximum time that the proxy holds back the response to a write while it waits for replicas. */
@@ -61,8 +60,6 @@ export class WriteConfirmer {
   /** A primary that was promoted right after a full sync has no append-only file yet. */
   #isPrimaryDurable = false;
   #waiting: Write[] = [];
-  #lastReplyMs = performance.now();
-  #recovery: Promise<boolean> | null = null;
   #isConfirming = false;
   #isClosed = false;
   #mayWrite = writeCommandClassifier([]);
@@ -77,7 +74,7 @@ export class WriteConfirmer {
     const onError = (error: unknown): void => {
       if (!isBusy(error)) this.#end(error);
     };
-    this.#client = new RedisClient({ ...target, login }, { onPong: () => this.#noteReply(), onError });
+    this.#client = new RedisClient({ ...target, login }, { onError });
     this.#open(login).catch((error: unknown) => this.#end(error));
   }
 
@@ -132,9 +129,6 @@ export class WriteConfirmer {
       while (this.#waiting.length > 0) {
         const batch = new Set(this.#waiting);
         const isConfirmed = await this.#isConfirmed().catch(pauseIfBusy);
-        this.#noteReply();
-        if (this.#recovery !== null && !(await this.#recovery))
-          throw new Error("the primary was fenced after a stall");
         const nowMs = performance.now();
         if (isConfirmed) this.#settle("open", (write) => batch.has(write));
         else this.#settle("lost", ({ untilMs }) => untilMs <= nowMs);
@@ -143,22 +137,6 @@ export class WriteConfirmer {
       this.#end(error);
     }
     this.#isConfirming = false;
-  }
-
-  /**
-   * A host that was frozen may resume with a deposed primary, which a replica may still follow. So after a silence,
-   * confirmations wait until its lease watchdog has had the time to close this connection.
-   */
-  #noteReply(): void {
-    const nowMs = performance.now();
-    if (nowMs - this.#lastReplyMs > PING_EVERY_MS + ENGINE_FENCE_MS / 2)
-      this.#recovery = sleep(ENGINE_FENCE_MS)
-        .then(() => this.#client.sendCommand(["PING"]))
-        .then(
-          () => true,
-          () => this.#client.isOpen,
-        );
-    this.#lastReplyMs = nowMs;
   }
 
   async #isConfirmed(waitMs = WAIT_MS): Promise<boolean> {

@@ -12,6 +12,7 @@ interface OwnData {
   /** Formatted time at which the data was last complete. */
   readonly until?: string | undefined;
   readonly generation?: Generation | undefined;
+  readonly isEmpty?: boolean;
 }
 
 /**
@@ -21,7 +22,7 @@ interface OwnData {
 export function describeBlockedElection(
   state: Readonly<RegistryState>,
   uuid: string,
-  { dataBytes, until, generation }: OwnData,
+  { dataBytes, until, generation, isEmpty = false }: OwnData,
 ): { readonly awaits: string; readonly advice: string } | null {
   const applied = appliedConfiguration(state);
   if (applied === null) return null;
@@ -31,6 +32,7 @@ export function describeBlockedElection(
   if (primary.restore?.awaited === true || predatesRestore(primary, generation)) return null;
   const nameOf = (node: string): string => nodeDisplayName(applied, set, node);
   const command = `muster databases switchover ${set.name ?? set.uuid} --to ${nameOf(uuid)} --force`;
+  const ifEmpty = isEmpty && "this replica has no data, so it cannot be promoted";
   const engine = nodeLocationsOf(state).get(uuid)?.engine;
   const quorum = supportsWriteQuorum(engine, set) ? quorumOf(applied, set, primary) : null;
   if (quorum !== null && primary.begun === true && primary.position === null) {
@@ -45,7 +47,7 @@ export function describeBlockedElection(
       : `until ${enough}`;
     return {
       awaits: `the replica set waits ${awaited} report their position, because each write is stored on ${holders} replicas`,
-      advice: `to promote this replica and lose any writes it lacks, run \`${command}\``,
+      advice: ifEmpty || `to promote this replica and lose any writes it lacks, run \`${command}\``,
     };
   }
   if (primary.synced === undefined) return null;
@@ -59,6 +61,6 @@ export function describeBlockedElection(
   const last = newer.map(nameOf).join(" and ");
   return {
     awaits: `the replica set waits for the newer data on ${last}`,
-    advice: `to promote this replica${own} and lose the newer writes, run \`${command}\``,
+    advice: ifEmpty || `to promote this replica${own} and lose the newer writes, run \`${command}\``,
   };
 }

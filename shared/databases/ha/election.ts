@@ -1,6 +1,7 @@
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { Position } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { mayConfirmMore } from "./confirmations.ts";
 import { compareData, contains, reaches, withPositions, type Positioned } from "./data-position.ts";
 import { firstPrimary } from "./initial-primary.ts";
 import { olderThan, rank, whyIneligible } from "./promotion-candidates.ts";
@@ -11,6 +12,7 @@ import {
   isUp,
   canBecomePrimary,
   setReplicaOf,
+  wasKnownToPrimary,
   type PrimaryCommand,
   type PrimaryStep,
   type SetReplica,
@@ -25,14 +27,22 @@ type Candidate = Positioned & { readonly isCaughtUp: boolean };
 
 /** Returns the next election step for a replica set that has no primary. */
 export function electPrimary(view: SetView): PrimaryStep {
+  const { master, replicas, quorum, reportOf } = view;
+  const queryAll = { type: "ask", nodes: replicas.map(({ node }) => node) } as const;
+  if (hasActiveFailsafeLease(view)) return queryAll;
+  if (mayGetFailsafeLease(view)) return { ...queryAll, isUrgent: true };
+  const isEarly = (node: string): boolean => quorum !== null && mayConfirmMore(master, reportOf(node));
+  const step = electFromReports({ ...view, reportOf: (node) => (isEarly(node) ? null : reportOf(node)) });
+  return step?.type === "ask" && step.nodes.some(isEarly) ? { ...step, isUrgent: true } : step;
+}
+
+function electFromReports(view: SetView): PrimaryStep {
   const { master, replicas } = view;
   const unreported = replicas.filter((replica) => lacksReport(view, replica));
   const queryAll = { type: "ask", nodes: replicas.map(({ node }) => node) } as const;
   const queryUnreported: PrimaryStep = { type: "ask", nodes: unreported.map(({ node }) => node) };
   const isExpected = (awaited: readonly SetReplica[]): boolean =>
     view.vacantMs < REPORT_MS && awaited.some((replica) => isAwaited(view, replica));
-  if (hasActiveFailsafeLease(view)) return queryAll;
-  if (mayGetFailsafeLease(view)) return { ...queryAll, isUrgent: true };
   if (master?.begun !== true)
     return isExpected(unreported) ? queryUnreported : electFirstPrimary(view, unreported, queryUnreported);
   if (isExpected(unreported.filter((replica) => isFailoverCandidate(view, master, replica))))
@@ -83,7 +93,8 @@ function electSuccessor(
     grant(view, one.node, target.report.position, reason);
   // The former primary's last writes may still be in flight, unless they are stuck in its queue or behind its port.
   const canSend = formerReport?.stuck !== true && blocked.length === 0;
-  const isInFlight = primary.position !== null && !highest.isCaughtUp && canSend;
+  const canReceive = (highest.report.confirmsFrom ?? 0) <= (primary.writer?.term ?? 0);
+  const isInFlight = primary.position !== null && !highest.isCaughtUp && canSend && canReceive;
   if (isInFlight && vacantMs < BACKOFF_MS) return null;
   if (quorum === null)
     return mayBeOutdone(view, primary, highest, unreported)
@@ -115,7 +126,7 @@ function electSuccessor(
     return null;
   if (proven !== undefined) return elect(proven, "it has every acknowledged write");
   // A replica that may not be promoted can still pass its writes on.
-  const holder = all.find((one) => one.isExact && hasAll(one));
+  const holder = witnesses.find((one) => one.isExact && !blocked.includes(one.node) && hasAll(one));
   if (holder !== undefined)
     return elect(highest, "it can catch up from a replica with every acknowledged write", holder);
   const named = eligible.find(({ node }) => isNamedByOperator(view, primary, node));
@@ -223,13 +234,8 @@ function coversAll(
 export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
   const report = view.reportOf(node);
   const isLoaded = report !== null && !isLoading(report);
-  // The former primary may still run on a failsafe lease, so replicas unknown to it cannot be promoted.
-  const { released = false, among } = view.master ?? {};
-  const isKnown =
-    released ||
-    node === view.master?.former ||
-    (among?.includes(node) ?? true) ||
-    (view.master !== null && isRenewed(view, view.master));
+  const { master } = view;
+  const isKnown = master === null || wasKnownToPrimary(master, node) || isRenewed(view, master);
   if (!isLoaded || !isKnown || setReplicaOf(view, node) === undefined) return { type: "ask", nodes: [node] };
   return {
     ...grant(view, node, report.position, "it has loaded the restored backup"),

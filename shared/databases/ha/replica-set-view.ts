@@ -93,12 +93,16 @@ export function isFailoverCandidate(
   { node, priority }: SetReplica,
 ): boolean {
   if (node === (primary.node ?? primary.former)) return true;
-  // The former primary may still run on a failsafe lease, so replicas unknown to it cannot be promoted.
-  const wasKnownToPrimary = primary.released || (primary.among?.includes(node) ?? true);
-  if (isNamedByOperator(view, primary, node)) return wasKnownToPrimary;
+  const wasKnown = wasKnownToPrimary(primary, node);
+  if (isNamedByOperator(view, primary, node)) return wasKnown;
   // With quorum writes, the primary's in-sync list does not determine which nodes have all data.
-  const mayHaveAll = view.quorum === null ? (primary.synced?.includes(node) ?? true) : wasKnownToPrimary;
+  const mayHaveAll = view.quorum === null ? (primary.synced?.includes(node) ?? true) : wasKnown;
   return priority > 0 && mayHaveAll;
+}
+
+/** The former primary may still run on a failsafe lease, so replicas unknown to it cannot be promoted. */
+export function wasKnownToPrimary({ released, former, among }: Primary, node: string): boolean {
+  return released || node === former || (among?.includes(node) ?? true);
 }
 
 /** Returns whether an operator has named this node as primary since the last one was lost. */

@@ -4,6 +4,8 @@ import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/dat
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { predatesRestore } from "./data-position.ts";
 import type { Assignment } from "./desired-replication-role.ts";
+import { holdsData } from "./replica-set-view.ts";
+import { hasStoppedConfirming, mustStopConfirming, predatesElection } from "./step-confirmations.ts";
 import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
 import { BACKOFF_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
 import { isLoading } from "./readiness.ts";
@@ -24,8 +26,10 @@ export function configure(now: Step): void {
   const record = registry.masters.get(assignment?.replicaset ?? "");
   disconnectFormerWriters(now, record);
   if (state.running["data"] !== undefined) return;
-  const { term, begun, began, writer, readiness } = record ?? {};
+  const { term = 0, begun, began, writer, readiness } = record ?? {};
+  const mustStop = mustStopConfirming(now, record);
   const inputs = [
+    mustStop,
     assignment?.version,
     // The cluster's record holds the CA.
     registry.topicVersions.cluster,
@@ -39,7 +43,7 @@ export function configure(now: Step): void {
   if (`${inputs}${now.resyncRequest}` !== config.inputs) {
     config.inputs = `${inputs}${now.resyncRequest}`;
     config.failures = 0;
-    config.dueMs = nowMs + (yieldsToSwitchover(now, record) ? RETRY_MS : 0);
+    config.dueMs = nowMs + (!mustStop && yieldsToSwitchover(now, record) ? RETRY_MS : 0);
   }
   if (!now.isDue(config.dueMs)) return;
   const otherOwner = now.otherOwner();
@@ -47,7 +51,8 @@ export function configure(now: Step): void {
     Object.assign(config, { applied: null, error: otherOwner, dueMs: nowMs + BACKOFF_MS });
     return;
   }
-  const work = nextWork(now, assignment, record);
+  const stop = state.running["writes"] ? "wait" : ({ type: "stopConfirming", assignment, term } as const);
+  const work = mustStop ? stop : nextWork(now, assignment, record);
   if (work === "wait") now.isDue((config.dueMs = nowMs + RETRY_MS));
   else if (work !== null && now.start(work)) config.dueMs = Infinity;
 }
@@ -57,6 +62,8 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
   const dueIn = (ms: number): void => void (config.dueMs = Math.min(config.dueMs, nowMs + ms));
   if (event.type === "started") {
     config.starts += 1;
+    // A database that others start may be replicating again.
+    config.confirmsFrom = 0;
     config.failures = 0;
     // The new process may accept the options that the previous one rejected.
     if (config.rejected?.crashes === false) [config.rejected, config.error] = [null, null];
@@ -89,7 +96,8 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
     config.divergence = isBlocked ? { reason: event.reason, isNew: false } : null;
     if (isBlocked) config.error = `${event.reason}; ${event.value}`;
     dueIn(isBlocked ? BACKOFF_MS : 0);
-  } else if (event.type === "load") {
+  } else if (event.type === "stopConfirming") config.confirmsFrom = event.term;
+  else if (event.type === "load") {
     config.error = event.value ?? event.status;
     dueIn(event.value === null ? RETRY_MS : POLL_MS);
   } else dueIn(RETRY_MS);
@@ -139,8 +147,12 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
   }
   // Replicas keep their source until the new primary accepts writes, because it may still need data from them.
   const former = local.follows?.replicaset === replicaset ? local.follows.master : null;
+  const isDeposed = record?.node === null || predatesElection(now);
   const mayFollow =
-    primary === null || primary === local.uuid || primary === former || acceptsWrites(now, primary);
+    primary === null ||
+    primary === local.uuid ||
+    primary === former ||
+    (!isDeposed && acceptsWrites(now, primary));
   if (mayFollow === null) return null;
   const upstream = mayFollow ? primary : former;
   if (upstream === null || (upstream !== local.uuid && !others.includes(upstream))) {
@@ -151,6 +163,11 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
     return "wait";
   }
   if (isRequested) return { type: "resync", reason: resyncRequest, primary, isRequested };
+  const isDetached =
+    upstream === local.uuid && !assignment.isOff && now.role.type !== "holds" && hasStoppedConfirming(now);
+  // An empty replica would copy its data from any other, even from the deposed primary.
+  if (isDetached && !(state.report && holdsData(state.report, now.engine)))
+    return { type: "load", assignment, status: NO_PRIMARY };
   if (upstream !== former && former !== local.uuid && hasWritesToRetain(now, upstream))
     return {
       type: "resync",
@@ -160,7 +177,8 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
     };
   // Rejected options must not block a start or a change of primary.
   const fallback = rejected?.version === version && local.applied !== version ? local.applied : null;
-  return { type: "configure", assignment, upstream, fallback, sync: syncPermissionOf(now, upstream) };
+  const sync = isDetached ? "denied" : syncPermissionOf(now, upstream);
+  return { type: "configure", assignment, upstream, fallback, sync };
 }
 
 /** A crash can follow a first sync before it is recorded. Only a node added since the last primary cannot have synced. */

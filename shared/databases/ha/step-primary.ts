@@ -1,4 +1,5 @@
 import type { Position } from "#shared/model/engine-status.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } from "./step-replicas.ts";
 import { recordPortProbe, watchDataPath } from "./step-data-path.ts";
@@ -149,6 +150,8 @@ function finalPosition(now: Step, own: Position | null): Position | null {
     return (writer?.node ?? local.uuid) === local.uuid ? own : null;
   }
   if (wasPromoted(now, tenure.held)) return own;
+  // The elected position is not final if the last primary still runs, and this replica has caught up from it.
+  if (appliedSetOf(registry, local.uuid)?.promise === "safe") return null;
   // The position that a restarted Redis was elected with is only a lower bound.
   const isExact = silence === null && report !== null && ENGINE_LOGIC[now.engine].isPositionExact(report);
   return !tenure.mayHaveWritten && isExact ? tenure.held.position : null;

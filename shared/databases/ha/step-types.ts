@@ -33,6 +33,7 @@ export interface Observation {
     readonly applied: number | null;
     readonly promoted: SetTerm | null;
     readonly generation?: Generation;
+    readonly stoppedConfirming?: SetTerm & { readonly incarnation: number };
   };
   /** Explains why the database belongs to another host; null if it belongs to this one. */
   readonly otherOwner: () => string | null;
@@ -76,6 +77,8 @@ export interface Actions {
   }): void;
   /** Loads the data for status reports. Returns a conflict that keeps a new replica set from starting. */
   load(params: { assignment: Assignment; status: string }): string | null;
+  /** Stops confirming the writes of all primaries before the term, for good. See confirmations.ts. */
+  stopConfirming(params: { assignment: Assignment; term: number }): void;
   /** Stops replicating data that a restore has replaced. Fails with `Diverged` once a resync is possible. */
   detach(params: { assignment: Assignment; generation: Generation; canResync: boolean }): void;
   restore(params: { job: number; generation: Generation }): void;
@@ -183,6 +186,10 @@ export interface Configuration {
   divergence: { readonly reason: string; readonly isNew: boolean } | null;
   /** The last term for which clients were disconnected so that they move to the new primary. */
   disconnectedTerm: number | null;
+  /** The latest term without a primary in which the replica had to stop confirming writes, and when it saw that. */
+  vacancy: { readonly term: number; readonly sinceMs: number } | null;
+  /** See `EngineReport.confirmsFrom`. */
+  confirmsFrom: number;
 }
 
 export interface State {

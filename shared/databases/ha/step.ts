@@ -18,6 +18,7 @@ const LANES: Partial<Record<Action["type"], string>> = {
   fence: "writes",
   configure: "data",
   load: "data",
+  stopConfirming: "data",
   detach: "data",
   restore: "data",
   resync: "data",
@@ -47,6 +48,8 @@ export const INITIAL_STATE: Readonly<State> = {
     error: null,
     divergence: null,
     disconnectedTerm: null,
+    vacancy: null,
+    confirmsFrom: 0,
   },
 };
 

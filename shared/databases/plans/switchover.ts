@@ -133,7 +133,7 @@ export function whyNotPromotable(view: ClusterView, { off, cfg, place }: PlacedR
   return whyUnschedulable(view, host) ?? whyExcluded({ ...place, priority: priorityOf(cfg) });
 }
 
-function matchesName({ uuid, hostname, name }: PlacedReplica, text: string): boolean {
+export function matchesName({ uuid, hostname, name }: PlacedReplica, text: string): boolean {
   const desired = text.toLowerCase();
   return [uuid, hostname, name, `${hostname}:${name}`].some((one) => one.toLowerCase() === desired);
 }

@@ -117,3 +117,21 @@ export const FAILSAFE: MutationGroup = {
     },
   ],
 };
+
+/** Faults that only a primary which outlives its lease shows. */
+export const STALLS: MutationGroup = {
+  area: "failover",
+  tests: ["test/sim/databases/control-plane.test.ts"],
+  mutations: [
+    {
+      name: "an election reads positions while the replicas still confirm writes",
+      edits: [
+        {
+          file: "shared/databases/ha/confirmations.ts",
+          find: "return node === null && begun === true",
+          put: "return false && begun === true",
+        },
+      ],
+    },
+  ],
+};

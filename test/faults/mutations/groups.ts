@@ -1,7 +1,7 @@
 import { BACKUPS } from "./backups.ts";
 import { CONSENSUS } from "./consensus.ts";
 import { DURABILITY } from "./durability.ts";
-import { FAILOVER, FAILSAFE } from "./failover.ts";
+import { FAILOVER, FAILSAFE, STALLS } from "./failover.ts";
 import type { MutationGroup } from "./mutation.ts";
 import { PATCHING } from "./patching.ts";
 import { PERMISSIONS } from "./permissions.ts";
@@ -17,6 +17,7 @@ export const MUTATION_GROUPS: readonly MutationGroup[] = [
   BACKUPS,
   DURABILITY,
   FAILOVER,
+  STALLS,
   FAILSAFE,
   POSTGRES_FAILOVER,
   POSTGRES_TIMELINES,

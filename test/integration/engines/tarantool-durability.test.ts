@@ -40,11 +40,11 @@ describe("synchronous spaces", () => {
     expect(await a.process.evalAsAdmin(PAY, 1)).toBe(true);
   });
 
-  /** Restarts the primary while a write that all replicas have is still unconfirmed. */
-  async function crashWithPendingWrite(): Promise<void> {
+  /** Restarts the primary while a write that these replicas have is still unconfirmed. */
+  async function crashWithPendingWrite(replicas = [b, c]): Promise<void> {
     await a.process.evalAsAdmin("box.cfg{replication_synchro_quorum = 4, replication_synchro_timeout = 60}");
     const outcome = a.process.evalAsAdmin(PAY, 2).catch(String);
-    for (const each of [b, c])
+    for (const each of replicas)
       await vi.waitFor(async () => expect(await paidAt(each)).toContainEqual([2]), { timeout: LONG_MS });
     await a.kill();
     expect(await outcome).toContain("EngineUnreachable");
@@ -71,6 +71,20 @@ describe("synchronous spaces", () => {
     await expect(itself).rejects.toMatchObject({ name: "NotCaughtUp" });
     expect(new Set(prolonged)).toEqual(new Set([false]));
     expect(await a.engine.report()).toMatchObject({ stuck: true });
+    await failOverAndBack();
+  });
+
+  test("a replica that has stopped confirming catches up from a restarted primary with pending writes", async () => {
+    await b.engine.stopConfirming();
+    await crashWithPendingWrite([c]);
+    await c.engine.stopConfirming();
+    const { position } = await a.engine.report();
+    const spec = memberSpec(b, [b, a]);
+    await b.engine.configure({
+      ...spec,
+      replicaSet: spec.replicaSet && { ...spec.replicaSet, from: position },
+    });
+    await b.engine.promote({ after: position, timeoutMs: LONG_MS });
     await failOverAndBack();
   });
 

@@ -3,9 +3,9 @@ import { expect, test } from "vitest";
 import { ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import { selectSeeds } from "#test/sim/seeds.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
-import { FAULTS, killProcesses, PROCESSES } from "./faults.ts";
+import { FAULTS, killProcesses, PROCESSES, STALLABLE, stallProcesses } from "./faults.ts";
 import type { Machine } from "./models/machine.ts";
-import { CONTROL_PLANE_SEEDS_FROM, FailoverSimulation } from "./simulation.ts";
+import { CONTROL_PLANE_SEEDS_FROM, FailoverSimulation, POSTGRES_SEEDS_FROM } from "./simulation.ts";
 
 // Goal: a primary keeps accepting writes without agents, with no second writer and no slower failover.
 // Method: as in failover.test.ts. Times are virtual.
@@ -92,11 +92,28 @@ test.each([1, 2])("a replica that has left the set need not grant the lease (see
   expect(await sim.unavailableMs(OUTAGE_MS)).toBe(0);
 });
 
-const COMBINATIONS = Array.from({ length: 2 ** PROCESSES.length - 1 }, (_, n) =>
-  PROCESSES.filter((_name, bit) => ((n + 1) >> bit) % 2 === 1),
+function combinationsOf<T>(names: readonly T[]): [T[]][] {
+  return Array.from({ length: 2 ** names.length - 1 }, (_, n) => [
+    names.filter((_name, bit) => ((n + 1) >> bit) % 2 === 1),
+  ]);
+}
+
+test.each(combinationsOf(STALLABLE))(
+  "a safe database loses no write while its primary's %j stall",
+  async (names) => {
+    for (const seed of [2, 3, POSTGRES_SEEDS_FROM + 2]) {
+      using sim = new FailoverSimulation(seed, { size: [3, 3] });
+      await sim.start();
+      const resume = stallProcesses(sim, sim.primary as Machine, names);
+      await sim.unavailableMs(8000);
+      resume();
+      await sim.unavailableMs(5000);
+      expect([sim.oracle.violations, await sim.acknowledgesWithin(5000)], `seed ${seed}`).toEqual([[], true]);
+    }
+  },
 );
 
-test.each(COMBINATIONS.map((names) => [names]))(
+test.each(combinationsOf(PROCESSES))(
   "an idle primary that is cut off stops accepting writes although %j are killed",
   async (names) => {
     for (const seed of SEEDS) {

@@ -225,6 +225,43 @@ export function killProcesses(
   if (names.includes("guard")) machine.engine?.killGuard?.();
 }
 
+/** All of muster's processes on a database's host. */
+export const STALLABLE = [...PROCESSES, "proxy"] as const;
+
+/** Stalls any of the processes of one machine or of several, while the databases keep running. */
+export const stallAnyProcesses: Fault = (sim, machine) => {
+  const { prng, machines } = sim.world;
+  const othersChance = prng.pick([0, 0, 0.5]);
+  const ends = machines
+    .filter((one) => one === machine || prng.chance(othersChance))
+    .map((one) =>
+      stallProcesses(
+        sim,
+        one,
+        STALLABLE.filter(() => prng.chance(0.7)),
+      ),
+    );
+  return () => {
+    for (const end of ends) end();
+  };
+};
+
+/** The processes resume one by one. */
+export function stallProcesses(
+  { cluster, world }: FailoverSimulation,
+  machine: Machine,
+  names: readonly (typeof STALLABLE)[number][],
+): () => void {
+  const { engine, watchdog, proxy } = machine;
+  const agent = cluster.agents.get(machine);
+  const lives = { agent: agent?.life, watchdog: watchdog?.life, guard: engine?.guard, proxy };
+  world.record(`stalled: ${names.join(" ")} on ${machine.name}`);
+  for (const name of names) lives[name]?.freeze();
+  return () => {
+    for (const name of names) world.schedule.after(world.prng.below(500), () => lives[name]?.thaw());
+  };
+}
+
 /** The agents return one by one. */
 function stopAgents(sim: FailoverSimulation, machines: readonly Machine[]): () => void {
   const { schedule, prng } = sim.world;

@@ -30,7 +30,8 @@ export interface Testimony {
 /**
  * Checks what the manual promises, from the true state of the databases:
  *
- * - No two databases accept writes at once, and one that cannot is not elected again and again.
+ * - No two databases accept writes at once, and one that cannot is not elected again and again. The exception is one
+ *   that has outlived its lease. What that acknowledges counts for `safe`, and may be lost in `fast`.
  * - A primary with a newer data format leaves the other replicas their data.
  * - `safe` loses no acknowledged write.
  * - `fast` loses none in a switchover, and in a failover none that an eligible replica has which is available or has reported.
@@ -93,7 +94,7 @@ export class Oracle {
       if (!this.#dataFiles.has(file) || (aof !== undefined && disk.isFull)) this.#uncertainMs.push(nowMs);
       this.#dataFiles.add(file);
     }
-    const writers = machines.filter(({ engine }) => engine?.life.frozen === false && engine.isWritable);
+    const writers = this.writable().filter(({ engine }) => engine?.hasOutlivedLease !== true);
     if (writers.length > 1) this.fail(`two writers: ${writers.map(({ name }) => name).join(" and ")}`);
     const [writer] = writers;
     if (writer?.engine && writer.engine !== this.#writer) this.#checkNewWriter(writer.name, writer.engine);
@@ -105,7 +106,14 @@ export class Oracle {
     return writer;
   }
 
+  /** Returns the machines whose databases accept writes, with or without a lease. */
+  writable(): readonly Machine[] {
+    const { machines } = this.#cluster.world;
+    return machines.filter(({ engine }) => engine?.life.frozen === false && engine.isWritable);
+  }
+
   acknowledge(write: Write, by: EngineProcess): void {
+    if (!this.#isSafe && by.hasOutlivedLease === true) return;
     if (by !== this.#writer && this.#writer?.data.includes(write) === false)
       this.fail(`late acknowledgement: the next primary lacks ${write.key}`);
     if (by === this.#writer) this.#latest = write;

@@ -5,7 +5,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { Agent } from "./agent.ts";
 import { Cluster } from "./cluster.ts";
-import { CONTROL_PLANE_FAULTS, FAULTS, PORT_FAULTS, type Fault } from "./faults.ts";
+import { CONTROL_PLANE_FAULTS, FAULTS, PORT_FAULTS, stallAnyProcesses, type Fault } from "./faults.ts";
+import type { EngineProcess } from "./models/engine-model.ts";
 import { PORT, TICK_MS, World, type Machine } from "./models/machine.ts";
 import { POSTGRES_MODEL } from "./models/postgres.ts";
 import { REDIS_MODEL } from "./models/redis.ts";
@@ -14,6 +15,9 @@ import { Oracle } from "./oracle.ts";
 
 const FAULTS_MAX = 6;
 const FAULT_MS_MAX = 20_000;
+const STALL = "processes stalled";
+/** Outlasts every timeout of a failover, other than those for loading data. */
+const STALL_MS_MAX = 120_000;
 /** Covers the longest backoff of a restart, an election and a reconciliation in a row. */
 const RECOVERY_MS_MAX = 180_000;
 /** How many loads, transfers and rewrites a recovery may need in a row. */
@@ -22,7 +26,7 @@ const COPIES_MAX = 12;
 const STATUS_EVERY_MS = 20_000;
 /** How long one primary must keep acknowledging writes for the set to count as recovered. */
 const STEADY_MS = 2000;
-/** Seeds from here on also use `CONTROL_PLANE_FAULTS`. */
+/** Seeds from here on also use `CONTROL_PLANE_FAULTS`, and stall muster's processes. */
 export const CONTROL_PLANE_SEEDS_FROM = 1_000_000;
 /** Seeds from here on run PostgreSQL. `CONTROL_PLANE_SEEDS_FROM` counts from here for them. */
 export const POSTGRES_SEEDS_FROM = 2_000_000;
@@ -209,9 +213,13 @@ export class FailoverSimulation implements Disposable {
 
   /** Clients write to whichever database accepts writes, so they also find one that should not. */
   #write(): void {
+    this.oracle.observe();
+    for (const { engine } of this.oracle.writable()) if (engine !== null) this.#writeTo(engine);
+  }
+
+  #writeTo(engine: EngineProcess): void {
     const { prng } = this.world;
-    const engine = this.oracle.observe()?.engine ?? null;
-    if (engine === null || !prng.chance(this.#writeChance)) return;
+    if (!prng.chance(this.#writeChance)) return;
     this.#writes += 1;
     const write = {
       key: `w${this.#writes}`,
@@ -232,10 +240,12 @@ export class FailoverSimulation implements Disposable {
     const { prng } = world;
     const kinds: [string, Fault][] = prng.shuffle(Object.entries(FAULTS)).slice(0, 2 + prng.below(4));
     if (this.#failsControlPlane)
-      kinds.push(...prng.shuffle(Object.entries(CONTROL_PLANE_FAULTS)).slice(0, 4), [
-        "processes killed",
-        CONTROL_PLANE_FAULTS["processes killed"],
-      ]);
+      kinds.push(
+        ...prng.shuffle(Object.entries(CONTROL_PLANE_FAULTS)).slice(0, 4),
+        ["processes killed", CONTROL_PLANE_FAULTS["processes killed"]],
+        [STALL, stallAnyProcesses],
+        [STALL, stallAnyProcesses],
+      );
     if (this.#blocksPorts)
       kinds.push(...Object.entries(PORT_FAULTS), ["blocked port", PORT_FAULTS["blocked port"]]);
     for (let left = 1 + prng.below(FAULTS_MAX); left > 0; left -= 1) {
@@ -249,8 +259,9 @@ export class FailoverSimulation implements Disposable {
       if (this.oracle.violations.length > 0) return;
       const [name, inject] = prng.pick(kinds);
       const machine = (prng.chance(0.5) ? this.primary : undefined) ?? prng.pick(world.machines);
+      const longestMs = name === STALL ? prng.pick([FAULT_MS_MAX, STALL_MS_MAX]) : FAULT_MS_MAX;
       const lastsMs = prng.below(
-        name in PORT_FAULTS ? 2 * FAULT_MS_MAX : prng.pick([1000, 6000, 6000, FAULT_MS_MAX]),
+        name in PORT_FAULTS ? 2 * FAULT_MS_MAX : prng.pick([1000, 6000, 6000, longestMs]),
       );
       world.record(`FAULT ${name} at ${machine.name} for ${lastsMs} ms`);
       const end = inject(this, machine);

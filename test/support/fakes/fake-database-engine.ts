@@ -161,6 +161,11 @@ export class FakeEngine implements Engine {
     return String(instance.writes);
   }
 
+  async stopConfirming(): Promise<void> {
+    await this.fenceWrites();
+    this.#instance.follows = null;
+  }
+
   async promote({ after, lease }: Parameters<Engine["promote"]>[0]): Promise<void> {
     const instance = this.#requireRunning();
     if (after !== null && instance.writes < Number(after)) {

@@ -9,6 +9,7 @@ import type {
   DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { isStreaming } from "#shared/model/engine-status.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
@@ -331,6 +332,34 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await b.engine.configure(configInSet(b, [b, a]));
         expect(await acceptsWrites(b)).toBe(false);
         await expect(b.write("b", "2")).rejects.toThrow();
+      });
+
+      test("a replica that has stopped confirming gets no more writes, also after a restart", async () => {
+        const c = await harness.start();
+        await formReplicaSet([a, b, c]);
+        const alone = configInSet(b, [b, a, c]);
+        const missesWrite = async (key: string): Promise<void> => {
+          await a.write(key, "1");
+          await waitForValue(c, key, "1");
+          expect((await b.engine.report()).replication.filter(isStreaming)).toEqual([]);
+          expect(await b.read(key)).toBe(null);
+        };
+        await timeAt(b).waitFor(() => b.engine.stopConfirming(alone));
+        await missesWrite("first");
+        await b.restart();
+        await b.reopen();
+        await timeAt(b).waitFor(() =>
+          b.engine.configure({ ...alone, replicaSet: { ...alone.replicaSet, sync: "denied" } }),
+        );
+        await missesWrite("second");
+        await b.engine.configure(configInSet(b, [a, b, c]));
+        await waitForValue(b, "second", "1");
+      });
+
+      test("a primary that has stopped confirming accepts no writes", async () => {
+        await formReplicaSet([a, b]);
+        await timeAt(a).waitFor(() => a.engine.stopConfirming(configInSet(a, [a, b])));
+        await expect(a.write("a", "2")).rejects.toThrow();
       });
 
       test("a lagging replica is promoted only if no position is required", async () => {

@@ -53,6 +53,8 @@ export interface PostgresControl extends AsyncDisposable {
   storeLease(lease: Lease): Promise<void>;
   /** Returns null while the server starts or stops. */
   inspect(): Promise<ServerStatus | null>;
+  /** Whether a standby has no WAL receiver, and will start none. Null if it accepts no sessions. */
+  hasStoppedReceiving(): Promise<boolean | null>;
   inspectPeer(address: string, desired: DesiredEngineState): Promise<PeerStatus>;
   /** Waits for a checkpoint at another server. `pg_rewind` finds a primary's timeline only after its first. */
   checkpointPeer(address: string, desired: DesiredEngineState): Promise<void>;

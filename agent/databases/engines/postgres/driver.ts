@@ -106,6 +106,14 @@ export class PostgresEngine implements Engine {
     return this.#promotion.fence();
   }
 
+  stopConfirming(desired: DesiredEngineState): Promise<void> {
+    return this.#enqueue(async () => {
+      if ((await this.#replica.state()).primary !== null) await this.#promotion.fence();
+      await this.#writeConfiguration(desired, null);
+      await this.#following.awaitNoReceiver();
+    });
+  }
+
   promote(options: PromotionOptions): Promise<void> {
     return this.#enqueue(() => this.#promotion.promote(options));
   }
@@ -166,6 +174,7 @@ export class PostgresEngine implements Engine {
   }
 
   async #writeConfiguration(desired: DesiredEngineState, upstream: Peer | null): Promise<readonly string[]> {
+    if (upstream !== null) this.#following.mayReceive = true;
     const changed = await this.#configuration.write(desired, upstream);
     if (changed.includes("primary_conninfo")) this.#following.obstacle = null;
     return changed;

@@ -18,6 +18,9 @@ import { isStreamingFrom, positionOf, type Snapshot } from "./status-report.ts";
 const DIAGNOSE_EVERY_MS = 1000;
 /** How long `rejoin` waits for a standby to reach its primary's timeline. */
 const SWITCH_MS_MAX = 500;
+/** How long `awaitNoReceiver` waits in one call, and between its checks. */
+const RECEIVER_STOP_MS_MAX = 1000;
+const RECEIVER_POLL_MS = 5;
 /** After this many diagnoses in a row that find no reason why a standby stays on an old timeline, it is restarted. */
 const STALLS_MAX = 3;
 
@@ -40,6 +43,8 @@ export class Following {
   readonly #data: DataSetup;
   /** The run of the server that was last seen streaming from a primary. */
   streamedServer: string | null = null;
+  /** False while the server is known to have no WAL receiver. */
+  mayReceive = true;
   #diagnoseAtMs = 0;
   #stalls = 0;
   /** The primary's WAL at this driver's last rewind. */
@@ -64,6 +69,26 @@ export class Following {
       peers.map(({ address }) => this.#replica.control.inspectPeer(address, desired).catch(() => null)),
     );
     return peers.find((_, at) => statuses[at]?.endLsn === splitWalPosition(set.from ?? "").lsn) ?? null;
+  }
+
+  /** Waits until a standby whose files name no upstream has stopped its WAL receiver. Throws `StillLoading`. */
+  async awaitNoReceiver(): Promise<void> {
+    const replica = this.#replica;
+    if (!this.mayReceive) return;
+    const { server } = await replica.state();
+    const hasStopped = async (): Promise<true | null> => {
+      const { server: current, primary } = await replica.state();
+      // A later run of the server starts from those files, and a fenced primary has no receiver.
+      if (current === null || current !== server || primary !== null) return true;
+      const hasNone = await replica.control.hasStoppedReceiving();
+      // A standby that stays closed cannot be asked.
+      if (hasNone === null && (await replica.look()).server !== null)
+        await replica.guard({ type: "restartStandby" });
+      return hasNone === true || null;
+    };
+    if ((await replica.poll(RECEIVER_STOP_MS_MAX, hasStopped, RECEIVER_POLL_MS)) === null)
+      throw new StillLoading();
+    this.mayReceive = false;
   }
 
   /** Starts the standby. Rewound data needs more WAL to become consistent; throws `Diverged` if that may be gone. */

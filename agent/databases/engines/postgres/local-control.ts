@@ -69,6 +69,18 @@ export class LocalControl implements PostgresControl {
     return this.inStatusSession((session) => queryStatus(session, space));
   }
 
+  /** A new session has the postmaster's settings, which that has signaled to all its processes before. */
+  async hasStoppedReceiving(): Promise<boolean | null> {
+    if ((await this.guard({ type: "inspectClosed" })).isOpen !== true) return null;
+    using session = await this.#open();
+    const [row] = await session.query<{ hasStopped: boolean }>(
+      `SELECT current_setting('primary_conninfo') = '' AND count(*) FILTER (WHERE backend_type = 'walreceiver') = 0
+         AND bool_or(backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval') AS "hasStopped"
+       FROM pg_stat_activity`,
+    );
+    return row?.hasStopped === true;
+  }
+
   async inspectPeer(address: string, desired: DesiredEngineState): Promise<PeerStatus> {
     using session = await this.#openPeer(address, desired);
     return await queryPeerStatus(session);

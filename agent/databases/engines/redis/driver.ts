@@ -81,7 +81,7 @@ import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 import { withSizedDefaults } from "./sized-defaults.ts";
 import { SyncMonitor } from "./sync-monitor.ts";
 import { followerOptions, SourceLink } from "./source-link.ts";
-import { isSyncGateClosed, withSyncPermission } from "./sync-gate.ts";
+import { closeSyncGate, isSyncGateClosed, withSyncPermission } from "./sync-gate.ts";
 import type { ReportOf } from "#shared/model/engine-status.ts";
 
 export { ClusterTls } from "./cluster-tls.ts";
@@ -316,6 +316,19 @@ export class RedisEngine implements Engine {
       if (isLoading(info) || isEmptied === true) return null;
       if (start !== null) return start.isAll ? start.position : null;
       return positionOf(info);
+    });
+  }
+
+  /** `REPLICAOF NO ONE` would change the replication id, by which the election compares the replicas. */
+  stopConfirming(): Promise<void> {
+    return this.#call(async (database) => {
+      const { redis } = database;
+      const source = primaryOf(await this.#requireData(redis));
+      if (source === null) await fenceWrites(database);
+      await closeSyncGate(redis);
+      if (source !== null) await redis.reconnectTo(source);
+      // A config file that the agent manages always has the gate closed.
+      if (this.#options.managesConfigFile !== true) await this.#save(database);
     });
   }
 

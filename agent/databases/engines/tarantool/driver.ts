@@ -101,6 +101,13 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     });
   }
 
+  /** A restarted Tarantool waits for its agent, so nothing needs to be stored. */
+  stopConfirming(): Promise<void> {
+    return this.#enqueue(async () => {
+      if ((await this.#inspect()).status !== "bare") await this.#execute("stop_confirming", {});
+    });
+  }
+
   promote({ after, timeoutMs, lease }: Parameters<Engine["promote"]>[0]): Promise<void> {
     return this.#enqueue(async () => {
       const request = {

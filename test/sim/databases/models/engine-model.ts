@@ -14,6 +14,10 @@ export interface Write {
 /** A running database process, as clients and the oracle see it. */
 export interface EngineProcess {
   readonly life: ProcessLifetime;
+  /** The process that guards the lease beside the watchdog, if the engine needs one. */
+  readonly guard?: ProcessLifetime;
+  /** Whether the lease has ended, but every process that would enforce that is stalled. */
+  readonly hasOutlivedLease?: boolean;
   /** The writes in memory, oldest first. */
   readonly data: readonly Write[];
   /** Whether the process acts as a primary: it is neither a replica nor fenced. */
@@ -28,7 +32,6 @@ export interface EngineProcess {
   write(write: Write, acknowledge: () => void): boolean;
   /** Takes a failsafe lease from the watchdog. `isUnattended`: the agent has been silent for a whole lease. */
   extendLease(lease: Lease, isUnattended: boolean): void;
-  /** Kills the process that guards the lease beside the watchdog, if the engine needs one. */
   killGuard?(): void;
   option(name: string): string;
   acceptsLogin(login: Login): boolean;

@@ -113,6 +113,8 @@ export class Machine {
   lagsUntilMs = 0;
   engine: EngineProcess | null = null;
   onEngineExit = (): void => {};
+  /** The proxy that the clients of this machine's database use. It runs for as long as the simulation. */
+  readonly proxy: ProcessLifetime;
   watchdog: WatchdogProcess | null = null;
   onWatchdogExit = (): void => {};
   agentRestartsWatchdog = true;
@@ -130,6 +132,7 @@ export class Machine {
     this.name = String.fromCharCode(96 + number);
     this.peer = `peer-${number}`;
     this.address = `${this.name}:${PORT}`;
+    this.proxy = this.newProcess();
     this.time = { rate: 1 + (world.prng.next() - 0.5) / 50, wallOffsetMs: world.prng.below(200) };
   }
 
@@ -181,6 +184,24 @@ export class Machine {
     this.hasPower = true;
     this.#bootMs = this.world.nowMs;
     [this.storedDelegation, this.isAlone, this.#hasKilledWatchdog] = [null, false, false];
+  }
+}
+
+/** A process that ends and pauses together with another, and can also pause alone. */
+export class CompanionLifetime extends ProcessLifetime {
+  readonly #main: ProcessLifetime;
+
+  constructor({ schedule }: World, main: ProcessLifetime) {
+    super({ schedule, mayDie: () => false });
+    this.#main = main;
+  }
+
+  override get alive(): boolean {
+    return this.#main.alive;
+  }
+
+  override enter(run: () => void): void {
+    this.#main.enter(() => super.enter(run));
   }
 }
 

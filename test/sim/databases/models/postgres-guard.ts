@@ -9,7 +9,7 @@ import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ProcessClock, type ProcessLifetime } from "#test/sim/cluster/process-lifetime.ts";
 import type { EngineProcess, Write } from "./engine-model.ts";
-import { TICK_MS, WORK_DIR, type Machine } from "./machine.ts";
+import { CompanionLifetime, TICK_MS, WORK_DIR, type Machine } from "./machine.ts";
 import { DataDirectory } from "./postgres-data.ts";
 import { PostgresServer, versionOn } from "./postgres-server.ts";
 import { DATA_PATH, REWOUND_WAL_PATH, runTask } from "./postgres-tasks.ts";
@@ -25,10 +25,11 @@ interface Promotion {
   isEnding: boolean;
 }
 
-/** A model of agent/databases/engines/postgres/guard/, with its server. A pause stops both, and the guard wakes first. */
+/** A model of agent/databases/engines/postgres/guard/, with its server. If both pause, the guard wakes first. */
 export class PostgresGuard implements EngineProcess {
   readonly machine: Machine;
   readonly life: ProcessLifetime;
+  readonly guard: ProcessLifetime;
   readonly clock: ProcessClock;
   server: PostgresServer | null = null;
   #settings: Settings;
@@ -44,7 +45,8 @@ export class PostgresGuard implements EngineProcess {
   constructor(machine: Machine) {
     this.machine = machine;
     this.life = machine.newProcess();
-    this.clock = new ProcessClock({ schedule: machine.world.schedule, life: this.life, time: machine.time });
+    this.guard = new CompanionLifetime(machine.world, this.life);
+    this.clock = new ProcessClock({ schedule: machine.world.schedule, life: this.guard, time: machine.time });
     this.#settings = JSON.parse(machine.disk.textAt(CONFIG_PATH) ?? "{}") as Settings;
   }
 
@@ -60,6 +62,10 @@ export class PostgresGuard implements EngineProcess {
   get isWritable(): boolean {
     this.#enforceLease();
     return this.server?.isWritable === true;
+  }
+
+  get hasOutlivedLease(): boolean {
+    return this.guard.frozen && this.machine.uptimeMs() >= (this.#primary?.untilMs ?? Infinity);
   }
 
   get isLoading(): boolean {
@@ -86,9 +92,11 @@ export class PostgresGuard implements EngineProcess {
     const primary = this.#primary;
     if (primary?.term !== term || primary.isEnding) return;
     primary.untilMs = Math.max(primary.untilMs, untilMs);
-    if (primary.untilMs <= this.machine.uptimeMs()) return;
-    primary.hasLapsed = false;
-    if (this.server !== null) this.server.isSuspended = false;
+    this.guard.enter(() => {
+      if (primary !== this.#primary || primary.untilMs <= this.machine.uptimeMs()) return;
+      primary.hasLapsed = false;
+      if (this.server !== null) this.server.isSuspended = false;
+    });
   }
 
   killGuard(): void {
@@ -244,6 +252,7 @@ export class PostgresGuard implements EngineProcess {
   #enforceLease(): void {
     const primary = this.#primary;
     if (primary === null || primary.hasLapsed || this.machine.uptimeMs() < primary.untilMs) return;
+    if (this.guard.frozen) return;
     primary.hasLapsed = true;
     if (this.server?.isStopping === false) this.server.suspend();
   }

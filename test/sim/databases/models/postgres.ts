@@ -40,7 +40,7 @@ function controlOf(agent: AgentProcess): PostgresControl {
 
   function call<T>(
     run: (guard: PostgresGuard) => T | Promise<T>,
-    timeoutMs = ENGINE_RESPONSE_MS_MAX,
+    { timeoutMs = ENGINE_RESPONSE_MS_MAX, to = "life" }: { timeoutMs?: number; to?: "life" | "guard" } = {},
   ): Promise<T> {
     const guard = running();
     if (guard === null) return Promise.reject(new EngineUnreachable("PostgreSQL is not running"));
@@ -56,7 +56,7 @@ function controlOf(agent: AgentProcess): PostgresControl {
     };
     watch();
     void agent
-      .call(guard.life, () => run(guard))
+      .call(guard[to], () => run(guard))
       .then(resolve, reject)
       .then(() => (isPending = false));
     return promise;
@@ -80,7 +80,8 @@ function controlOf(agent: AgentProcess): PostgresControl {
   }
 
   return {
-    guard: (request, timeoutMs) => call((guard) => guard.respond(request), timeoutMs),
+    guard: (request, timeoutMs = ENGINE_RESPONSE_MS_MAX) =>
+      call((guard) => guard.respond(request), { timeoutMs, to: "guard" }),
     storeLease: async (lease) => running()?.extendLease(lease),
     inspect: () =>
       call(({ server }) => {
@@ -89,6 +90,12 @@ function controlOf(agent: AgentProcess): PostgresControl {
         session = server;
         return server.status();
       }),
+    hasStoppedReceiving: () =>
+      call(({ server }) =>
+        server?.acceptsSessions === true
+          ? server.upstream === null && server.receiver.stream === null && server.isReplayed
+          : null,
+      ),
     inspectPeer: async (address) => (await connect(address)).peerStatus(),
     checkpointPeer: async (address) => (await connect(address)).checkpoint(),
     checkpoint: () => inSession((server) => server.checkpoint()),

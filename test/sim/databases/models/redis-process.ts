@@ -28,6 +28,7 @@ const DISCONNECT_AFTER_MS = 1000;
 export class RedisProcess implements EngineProcess {
   readonly machine: Machine;
   readonly life: ProcessLifetime;
+  readonly guard: ProcessLifetime;
   readonly config: RedisConfig;
   readonly persistence: RedisPersistence;
   readonly replication: RedisReplication;
@@ -53,6 +54,7 @@ export class RedisProcess implements EngineProcess {
     this.machine = machine;
     this.isNewer = machine.hasNewerEngine;
     this.life = machine.newProcess();
+    this.guard = machine.newProcess();
     this.config = new RedisConfig(machine.disk);
     this.persistence = new RedisPersistence(machine, this.option("appendonly") === "yes");
     if (this.persistence.aof === "off") this.config.set(["appendonly", "no"]);
@@ -77,6 +79,10 @@ export class RedisProcess implements EngineProcess {
     this.enforceLease();
     const rejects = this.option(REPLICAS_NEEDED) === FENCE_REPLICA_COUNT && this.option(REPLICA_LAG) !== "0";
     return this.replication.source === null && !rejects && !this.#isPaused && !this.#isStopped;
+  }
+
+  get hasOutlivedLease(): boolean {
+    return this.#isEnforcerStalled && this.machine.uptimeMs() >= this.#leaseEndsMs;
   }
 
   option(name: string): string {
@@ -156,9 +162,16 @@ export class RedisProcess implements EngineProcess {
     return this.#leaseEndsMs < Infinity && !this.#isGuardKilled && !this.machine.isAlone;
   }
 
+  get #isEnforcerStalled(): boolean {
+    const enforcers = [this.machine.watchdog?.life, this.#hasGuard ? this.guard : undefined];
+    const running = enforcers.filter((one) => one !== undefined);
+    return running.length > 0 && running.every(({ frozen }) => frozen);
+  }
+
   /** The watchdog's fence is queued in a stalled Redis, which acknowledges nothing before it takes effect. */
   enforceLease(): void {
     if (this.#isStopped || (this.machine.isWatchdogDown && !this.#hasGuard)) return;
+    if (this.#isEnforcerStalled) return;
     const nowMs = this.machine.uptimeMs();
     if (nowMs >= this.#leaseEndsMs) {
       this.#leaseEndsMs = Infinity;
@@ -180,6 +193,7 @@ export class RedisProcess implements EngineProcess {
     this.persistence.tick();
     this.replication.tick();
     const { nowMs, proxyQuorum } = this.machine.world;
+    if (this.machine.proxy.frozen) return;
     this.#unconfirmed = this.#unconfirmed.filter(({ offset, untilMs, acknowledge }) => {
       const replicas = [...this.replication.replicas].filter(({ durableOffset }) => durableOffset >= offset);
       if (replicas.length + Number(this.persistence.isDurable) < (proxyQuorum ?? 0)) return nowMs < untilMs;

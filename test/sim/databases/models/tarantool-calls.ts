@@ -146,6 +146,14 @@ export class TarantoolCalls {
     return this.#loadedRows === box.storage.wal.entries.length ? {} : { position: { ...box.storage.vclock } };
   }
 
+  async stopConfirming(): Promise<Outcome> {
+    const box = this.#box;
+    if (!box.isLoaded || box.isLoading) return UNLOADED;
+    if (box.lease !== null || !box.isReadOnly) await this.fence();
+    box.appliers = box.appliers.filter(({ diverged }) => diverged !== null);
+    return {};
+  }
+
   async promote({
     after,
     timeout,

@@ -16,6 +16,7 @@ class ControlledTarantool extends TarantoolProcess {
 const METHODS = new Map([
   ["judge", "validate"],
   ["seal", "fence"],
+  ["stop_confirming", "stopConfirming"],
 ]);
 
 /** The real Tarantool driver, sending its calls to a model of the server and of the agent's Lua program. */

@@ -45,6 +45,7 @@ local OPERATIONS = {
     change = one_at_a_time(configuration.change),
     judge = options.validate,
     seal = if_loaded(primary_role.step_down),
+    stop_confirming = one_at_a_time(if_loaded(primary_role.stop_confirming)),
     promote = if_loaded(primary_role.promote),
     prolong = lease.renew,
     watch = lease.start_watchdog,

@@ -35,6 +35,11 @@ local function step_down()
     return {position = node.position()}
 end
 
+local function stop_confirming()
+    if state.lease ~= nil or not box.info.ro then fence_writes() end
+    replication.stop()
+end
+
 local function promote(promotion)
     state.orders = state.orders + 1
     local order = state.orders
@@ -77,4 +82,4 @@ local function promote(promotion)
     barrier.create()
 end
 
-return {fence_writes = fence_writes, step_down = step_down, promote = promote}
+return {fence_writes = fence_writes, step_down = step_down, stop_confirming = stop_confirming, promote = promote}

@@ -121,6 +121,12 @@ local function follow_all(uris)
     if #uris == 0 or not pcall(replicate_from, uris) then box.cfg({replication = uris}) end
 end
 
+-- Stops replicating. A divergence that was found stays known.
+local function stop()
+    if state.follows ~= nil and state.follows.diverged == nil then state.follows = nil end
+    box.cfg({replication = {}})
+end
+
 -- Whether the data ends before the primary joined the set, which is where the primary's WAL starts. Tarantool shows no
 -- error for that gap, because `box.info.replication` lists only known nodes.
 local function predates_primary()
@@ -139,6 +145,7 @@ return {
     watch_primary = watch_primary,
     follow = follow,
     follow_all = follow_all,
+    stop = stop,
     predates_primary = predates_primary,
     sources = sources,
 }

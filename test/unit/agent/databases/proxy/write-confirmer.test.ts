@@ -55,12 +55,10 @@ async function setUp(replicas: number, { primaryHasAof = true } = {}) {
   const now = vi.spyOn(performance, "now").mockImplementation(() => time.ms);
   onTestFinished(() => now.mockRestore());
   const script = { isRunning: false };
-  const watchdog = { hasFenced: false };
   const commands: string[] = [];
   const waits: ((reply: string) => void)[] = [];
   const primary = await fakeRedis(({ name, argument }) => {
     if (name !== "ping" || script.isRunning) commands.push(`${name} ${argument}`);
-    if (name === "ping" && watchdog.hasFenced) primary.stop();
     if (name === "wait") return new Promise((resolve) => void waits.push(resolve));
     if (name === "info") return infoReply(primaryHasAof, 100);
     if (script.isRunning) return "-BUSY Redis is busy running a script.\r\n";
@@ -90,7 +88,7 @@ async function setUp(replicas: number, { primaryHasAof = true } = {}) {
   };
   await replyToWait(replicas);
   commands.length = 0;
-  return { confirmer, primary, script, watchdog, time, commands, events, write, untilWait, replyToWait };
+  return { confirmer, primary, script, time, commands, events, write, untilWait, replyToWait };
 }
 
 test.each([
@@ -147,22 +145,6 @@ test("a keep-alive PING that a busy primary refuses does not end the connection"
   });
   expect(events).toEqual(["ready"]);
 });
-
-test.each([
-  [false, "open"],
-  [true, "lost"],
-])(
-  "after a stall, a replicated write waits to see whether the watchdog fences (%s): %s",
-  async (hasFenced, state) => {
-    const { write, untilWait, replyToWait, time, watchdog } = await setUp(1);
-    const gate = write();
-    await untilWait();
-    time.ms = 3000;
-    watchdog.hasFenced = hasFenced;
-    await replyToWait(1);
-    expect(gate.state).toBe(state);
-  },
-);
 
 test("an unconfirmed write fails five seconds after its own arrival", async () => {
   const { write, replyToWait, time } = await setUp(1);

@@ -246,6 +246,7 @@ describe("agent metrics", () => {
       resetDataState: "forget",
       setLimits: "limit",
       start: "start",
+      stopConfirming: "stopConfirming",
       usage: "usage",
       validateOptions: "judge",
     };

@@ -825,9 +825,9 @@ describe("a replica set with a write quorum", () => {
       grant("b"),
     ],
     [
-      "waits with a stuck primary and too few reports",
+      "has a lone replica catch up from a stuck primary",
       from({ a: { stuck: true, position: '{"1":20}' }, b: {} }),
-      query("a", "b", "c"),
+      grant("b", { position: '{"1":20}' }),
     ],
     [
       "elects the first primary again if it stepped down before any replica had synced",
@@ -843,12 +843,12 @@ describe("a replica set with a write quorum", () => {
       grant("c"),
     ],
     [
-      "waits if the stuck replicas have more than the other",
+      "has the other catch up if the stuck replicas have more",
       {
         changeCounts: { a: 9, b: 9, c: 8 },
         reportOf: (node) => (node === "c" ? reportWith(LINK, 8) : { ...reportWith(LINK), stuck: true }),
       },
-      query("a", "b", "c"),
+      grant("c"),
     ],
     ["does not count empty nodes", { changeCounts: { b: 9, c: 0 } }, query("a", "b", "c")],
     [
