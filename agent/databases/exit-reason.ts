@@ -16,6 +16,7 @@ const LINE =
 const IGNORED =
   /^(?:oO0OoO|Redis version=|Configuration loaded|Server initialized|WARNING.*(?:overcommit|TCP backlog|Huge Pages)|>>>|\[info\]|---|$)/;
 
+const CORRUPT = "a data file is corrupt";
 /** Known errors in an engine's log, and how status words them. The first match wins. */
 const DIAGNOSES: readonly (readonly [RegExp, string])[] = [
   [/Address already in use/i, "the port is in use"],
@@ -29,11 +30,11 @@ const DIAGNOSES: readonly (readonly [RegExp, string])[] = [
   [/Can't handle RDB format version/, "a data file is from a newer engine version"],
   [
     /Bad file format|Wrong signature|Unexpected (?:EOF|end of file)|RDB (?:CRC error|checksum)|error in RDB reading|\[offset \d+\]/,
-    "a data file is corrupt",
+    CORRUPT,
   ],
   [/database files are incompatible/, "the data is from another engine version"],
-  [/invalid page|valid checkpoint record|incorrect checksum/, "a data file is corrupt"],
-  [/checksum mismatch|XlogError|invalid (?:xlog|magic)|has no EOF marker/i, "a data file is corrupt"],
+  [/invalid page|valid checkpoint record|incorrect checksum/, CORRUPT],
+  [/checksum mismatch|XlogError|invalid (?:xlog|magic)|has no EOF marker/i, CORRUPT],
   [/was terminated by signal 9/, "one of its processes was killed, perhaps for lack of memory"],
   [/was terminated by signal/, "one of its processes crashed"],
 ];
@@ -50,6 +51,12 @@ export function extractLogErrors(output: string): string {
   return errors.join("; ").slice(0, CHARS_MAX);
 }
 
+function diagnose(exit: ProcessExit, errors: string): string | undefined {
+  // A process that was killed from outside logged nothing about the cause.
+  if (exit.type === "signal" && exit.signal === "SIGKILL") return undefined;
+  return DIAGNOSES.find(([pattern]) => pattern.test(errors))?.[1];
+}
+
 /** Holds the reason why a database process exited, until the database responds again. */
 export class ExitReason {
   readonly #directory: string;
@@ -57,6 +64,8 @@ export class ExitReason {
   readonly #causesIn: EngineDriver["exitCausesIn"];
   #exit: ProcessExit | null = null;
   #exits = 0;
+  /** How many exits in a row were due to corrupt files. */
+  #corruptExits = 0;
 
   constructor(directory: string, log: Log, causesIn?: EngineDriver["exitCausesIn"]) {
     this.#causesIn = causesIn;
@@ -67,31 +76,37 @@ export class ExitReason {
   record(exit: ProcessExit): void {
     this.#exit = exit;
     this.#exits += 1;
-    void this.#logOutput(describeExit(exit));
+    void this.#examine(exit);
   }
 
   clear(): void {
     this.#exit = null;
     this.#exits = 0;
+    this.#corruptExits = 0;
+  }
+
+  /** What is damaged, if that keeps the database from starting. */
+  get damage(): string | null {
+    return this.#corruptExits >= CRASH_LOOP_EXITS ? CORRUPT : null;
   }
 
   /** Describes the exit for a status line, which never quotes the engine's log. */
   async describe(): Promise<string | null> {
     const exit = this.#exit;
     if (exit === null) return null;
-    // A process that was killed from outside logged nothing about the cause.
-    const errors = exit.type === "signal" && exit.signal === "SIGKILL" ? "" : await this.#readErrors();
-    const diagnosis = DIAGNOSES.find(([pattern]) => pattern.test(errors))?.[1];
+    const diagnosis = diagnose(exit, await this.#readErrors());
     const cause = describeExit(exit);
     const state = this.#exits >= CRASH_LOOP_EXITS ? `crash-looping, ${cause}` : cause;
     return diagnosis === undefined ? state : `${state} (${diagnosis})`;
   }
 
-  async #logOutput(reason: string): Promise<void> {
+  async #examine(exit: ProcessExit): Promise<void> {
     const output = await this.#readErrors();
+    if (this.#exit === exit)
+      this.#corruptExits = diagnose(exit, output) === CORRUPT ? this.#corruptExits + 1 : 0;
     if (output !== "")
       this.#log.warn(
-        { workDir: this.#directory, reason, output },
+        { workDir: this.#directory, reason: describeExit(exit), output },
         "last output of a database process that exited",
       );
   }

@@ -172,6 +172,7 @@ export class Database implements AsyncDisposable {
       setting,
       engine,
       reinitializer: this.#reinitializer,
+      exitReason,
       failsafe: this.#failsafe,
       hasGrantedFailsafeLease: () => this.#hasGranted() || this.#failsafe.isBehind,
       startWatchdog: () => hosted.startWatchdog(),
@@ -286,6 +287,7 @@ export class Database implements AsyncDisposable {
     if (report !== null) this.#exitReason.clear();
     const { applied, error } = this.#loop;
     const { copies } = this.#reinitializer;
+    const { repairedMs } = this.#localState.current;
     const backup = backups?.backupStatusOf(this.uuid);
     const isOlder = installed !== null && report !== null && report.version !== installed;
     const fault = this.#accessError ?? (await this.#exitReason.describe());
@@ -320,6 +322,7 @@ export class Database implements AsyncDisposable {
       ...(isOlder ? { installed } : {}),
       ...(this.#isolationRestarter.needsIsolation ? { beside: true } : {}),
       ...(copies.length === 0 ? {} : { copies: [...copies] }),
+      ...(repairedMs !== undefined && { repairedMs }),
       ...(backup === undefined ? {} : { backup }),
     };
   }

@@ -23,6 +23,8 @@ const LocalState = Type.Object({
   isRouter: Type.Optional(Type.Literal(true)),
   /** The job that last reinitialized the database. */
   renewedBy: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
+  /** See `EngineStatus.repairedMs`. */
+  repairedMs: Type.Optional(Type.Number()),
   /** The backup restore that the data descends from, if any. */
   generation: Type.Optional(Generation),
   /** The last election for which the database stopped confirming writes, and the cluster's incarnation then. */

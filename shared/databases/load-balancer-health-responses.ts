@@ -1,6 +1,6 @@
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
-import { isLoading, whyNotReady } from "./ha/readiness.ts";
+import { flawOf, isLoading, whyNotReady } from "./ha/readiness.ts";
 
 /** Recent status of a database on this host that belongs to a replica set. */
 export interface LocalDatabaseStatus {
@@ -91,6 +91,7 @@ function isPrimary(database: LocalDatabaseStatus): boolean {
 function isReplica(database: LocalDatabaseStatus, { lagMax, hasTags }: CheckParams): boolean {
   const { isOff, inService, report, lag } = database;
   if (!isRunning(database) || report?.takesWrites === true || isOff || !inService || hasTags) return false;
+  if (report !== null && flawOf(report) !== null) return false;
   if (report?.diverged === true || whyNotReady(report)?.state === "syncing") return false;
   return lagMax === null || (lag !== null && lag <= lagMax);
 }

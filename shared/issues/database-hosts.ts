@@ -72,7 +72,7 @@ function installationIssues(context: IssueContext, { name, cliName, replicas }: 
       since: null,
       summary: `Database ${name} was indexed with ${collation}, but there is now ${changed[0]?.own} on ${formatNameList(hosts)}`,
       meaning:
-        "Text may sort differently there, so indexes on text can give wrong results or accept duplicates.",
+        "Text may sort differently there, so indexes on text can give wrong results or accept duplicates. Those replicas serve no reads, and are promoted only if all are affected.",
       remedy: `${prepare} \`REINDEX DATABASE\` as the owner, and record the new collation:`,
       command: `muster databases change ${cliName} --accept-collation`,
     },

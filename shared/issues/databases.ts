@@ -7,6 +7,7 @@ import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
+import { damageIssues } from "./database-damage.ts";
 import { observedSets, type ReplicaInfo, type SetInfo } from "./database-observations.ts";
 import { storageIssues } from "./database-storage.ts";
 import { writeOutageOf } from "./database-write-outages.ts";
@@ -28,6 +29,7 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
       return [
         ...(outage === null ? failoverIssues(context, setInfo) : [outage]),
         ...replicaIssues(context, setInfo, outage === null),
+        ...damageIssues(setInfo),
         ...storageIssues(setInfo),
         ...ignoredOptionIssues(setInfo),
         ...safeWithoutPortIssues(setInfo),

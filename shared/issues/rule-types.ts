@@ -28,6 +28,7 @@ export const ISSUE_KINDS = {
   database_no_writer: "critical",
   database_unreachable: "critical",
   database_full: "critical",
+  database_damaged: "critical",
   sharding_not_bootstrapped: "critical",
   sharding_unreachable: "critical",
   sharding_buckets_missing: "critical",
@@ -52,6 +53,7 @@ export const ISSUE_KINDS = {
   database_down: "warning",
   database_adrift: "warning",
   database_faulty: "warning",
+  database_repaired: "warning",
   database_lagging: "warning",
   database_outgrown: "warning",
   database_wraparound: "warning",
@@ -124,6 +126,7 @@ export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "authority_renewal_pending",
   "backup_keys_missing",
   "database_single_replica",
+  "database_repaired",
   "topology_staged",
   "leftovers_take_space",
 ]);

@@ -89,6 +89,10 @@ const CommonReport = Type.Object({
   overflowedLimitBytes: Type.Optional(Type.Number()),
   /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */
   diverged: Type.Optional(Type.Literal(true)),
+  /** What is known to be damaged in the replica's data. Its log, and so its position, is sound. */
+  damage: Type.Optional(Text),
+  /** Set if the host may sort text differently than the hosts on which the indexes were built. */
+  hasOtherCollation: Type.Optional(Type.Literal(true)),
   /** Set if the node stopped while writes awaited replicas. It cannot accept writes until another node has. */
   stuck: Type.Optional(Type.Literal(true)),
   /** The backup restore that the database's data derives from. Absent if there was none. */
@@ -229,6 +233,8 @@ export const EngineStatus = Type.Object({
   beside: Type.Optional(Type.Literal(true)),
   /** Copies of the database's data from before it was reinitialized, newest last. Absent if there are none. */
   copies: Type.Optional(Type.Array(RetainedDataCopy, { maxItems: 64 })),
+  /** The last time that the database was resynced because its data was damaged, in epoch milliseconds. */
+  repairedMs: Type.Optional(Type.Number()),
   /** Backup status of the node's replica set. Absent if it needs no backups. */
   backup: Type.Optional(
     Type.Object({

@@ -46,6 +46,8 @@ export type HostIssueKind =
   | "database_unwritable"
   | "database_full"
   | "database_faulty"
+  | "database_damaged"
+  | "database_repaired"
   | "database_lagging"
   | "database_outgrown"
   | "database_wraparound"

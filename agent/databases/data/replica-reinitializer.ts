@@ -108,11 +108,18 @@ export class Reinitializer implements AsyncDisposable {
   /**
    * Restarts the database empty, to sync from the given primary. Resolves with null, or with the reason why it must
    * keep its data for now. Never rejects.
+   *
+   * @param isDamaged Whether the database may be unable to start.
    */
-  reinitialize(reason: string, primary: string | null, signal: AbortSignal): Promise<string | null> {
+  reinitialize(
+    reason: string,
+    primary: string | null,
+    signal: AbortSignal,
+    isDamaged = false,
+  ): Promise<string | null> {
     return this.#enqueue(async () => {
       this.isBusy = true;
-      const obstacle = await this.#reinitialize(reason, primary, signal).catch(errorMessage);
+      const obstacle = await this.#reinitialize(reason, primary, signal, isDamaged).catch(errorMessage);
       this.pendingRequest?.resolve(obstacle);
       this.pendingRequest = null;
       this.isBusy = false;
@@ -211,10 +218,16 @@ export class Reinitializer implements AsyncDisposable {
     await this.staged.remove();
   }
 
-  async #reinitialize(reason: string, primary: string | null, signal: AbortSignal): Promise<string | null> {
+  async #reinitialize(
+    reason: string,
+    primary: string | null,
+    signal: AbortSignal,
+    isDamaged: boolean,
+  ): Promise<string | null> {
     const source = primary === null ? null : await this.#deps.reportOf(primary);
     const obstacle = await this.#whyDataMustStay(primary, source, signal);
     if (obstacle !== null) return obstacle;
+    await this.#flush(signal, isDamaged || this.pendingRequest !== null);
     // All data will come from the primary, so adopt its generation: the backup restore its data descends from.
     await this.#restartEmpty(reason, source?.generation, signal);
     return null;
@@ -296,7 +309,6 @@ export class Reinitializer implements AsyncDisposable {
   ): Promise<void> {
     const { localState, engine, log, clearUpstream } = this.#deps;
     const { pendingRequest } = this;
-    await this.#flush(signal);
     signal.throwIfAborted();
     log.warn({ reason }, "reinitializing a database from its primary");
     // Whatever the outcome, the database is not a set member until it replicates from its primary again.
@@ -326,10 +338,11 @@ export class Reinitializer implements AsyncDisposable {
   }
 
   /**
-   * Fences and flushes the database. An explicit request tolerates an unreachable one, since a database that cannot
-   * start has nothing in memory.
+   * Fences and flushes the database.
+   *
+   * @param mayBeDown Whether to tolerate an unreachable database. One that cannot start has nothing in memory.
    */
-  async #flush(signal: AbortSignal, isRequested = this.pendingRequest !== null): Promise<void> {
+  async #flush(signal: AbortSignal, mayBeDown: boolean): Promise<void> {
     const { engine, clock } = this.#deps;
     const deadlineMs = clock.monotonicMs() + FLUSH_MS_MAX;
     try {
@@ -340,7 +353,7 @@ export class Reinitializer implements AsyncDisposable {
         await clock.sleep(FLUSH_POLL_INTERVAL_MS, signal);
       }
     } catch (error) {
-      if (!isRequested || !(error instanceof EngineUnreachable)) throw error;
+      if (!mayBeDown || !(error instanceof EngineUnreachable)) throw error;
     }
   }
 

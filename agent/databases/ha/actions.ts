@@ -5,6 +5,7 @@ import {
   RestartRequired,
   type Engine,
 } from "#agent/databases/engines/engine-interface.ts";
+import type { ExitReason } from "#agent/databases/exit-reason.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { LEASE_TICK_MS, type LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
@@ -48,6 +49,7 @@ export interface ActionDeps {
     Reinitializer,
     "pendingRequest" | "reinitialize" | "restore" | "restart" | "isEmpty"
   >;
+  readonly exitReason?: Pick<ExitReason, "damage" | "clear">;
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Describes which two databases in the node's replica set have diverged; null if none have. */
@@ -251,8 +253,13 @@ export class DatabaseActions implements Executors {
     if (obstacle !== null) throw new Error(`the replica cannot restore the backup: ${obstacle}`);
   }
 
-  resync({ reason, primary }: Params<"resync">, signal: AbortSignal) {
-    return this.#deps.reinitializer.reinitialize(reason, primary, signal);
+  async resync({ reason, primary, isDamaged }: Params<"resync">, signal: AbortSignal) {
+    const { reinitializer, localState, clock, exitReason } = this.#deps;
+    const obstacle = await reinitializer.reinitialize(reason, primary, signal, isDamaged);
+    if (obstacle !== null) return obstacle;
+    exitReason?.clear();
+    if (isDamaged) await localState.change({ repairedMs: clock.now() });
+    return null;
   }
 
   async #recordPromotion({ replicaset, term }: Held): Promise<void> {

@@ -148,6 +148,7 @@ export class DatabaseLoop implements AsyncDisposable {
       otherOwner: () => deps.describeOtherOwner(local.uuid),
       hasGrantedFailsafeLease: deps.hasGrantedFailsafeLease(),
       resyncRequest: reinitializer.pendingRequest?.reason ?? null,
+      startDamage: deps.exitReason?.damage ?? null,
       events: this.#events.splice(0),
     };
   }

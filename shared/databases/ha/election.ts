@@ -20,7 +20,7 @@ import {
 } from "./replica-set-view.ts";
 import { ACTION_MS, BACKOFF_MS, LOAD_MS, REPORT_MS, RETURN_MS, STABLE_MS } from "./timing.ts";
 import { intersectsEveryQuorum, majorityOf } from "./write-quorum.ts";
-import { isLoading } from "./readiness.ts";
+import { flawOf, isLoading } from "./readiness.ts";
 
 /** A replica with data. `isCaughtUp`: it has reached the former primary's final position. */
 type Candidate = Positioned & { readonly isCaughtUp: boolean };
@@ -72,21 +72,29 @@ function electSuccessor(
   blocked: readonly string[],
 ): PrimaryCommand | null {
   const { vacantMs, quorum } = view;
-  // A stuck or blocked replica cannot be promoted, but its position still shows which writes it has confirmed.
-  const witnesses = candidatesOf(view, primary);
-  const all = witnesses.filter(({ node, report }) => report.stuck !== true && !blocked.includes(node));
   const formerReport = view.reportOf(primary.former ?? "");
   const mayHaveData = view.replicas.filter((replica) => {
     const report = view.reportOf(replica.node);
     return report === null || unreported.includes(replica) || holdsData(report, replica.engine);
   });
+  // A stuck, blocked or flawed replica cannot be promoted, but its position still shows which writes it has confirmed.
+  const witnesses = candidatesOf(view, primary);
+  const sound = mayHaveData.filter(({ node }) => {
+    const report = view.reportOf(node);
+    return report === null || flawOf(report) === null;
+  });
+  const mayServe = ({ node, report }: Candidate): boolean =>
+    flawOf(report) === null || sound.length === 0 || isNamedByOperator(view, primary, node);
+  const all = witnesses.filter(
+    (one) => one.report.stuck !== true && !blocked.includes(one.node) && mayServe(one),
+  );
   // An empty replica is never chosen while another may have data, since replication would wipe that.
   if (mayHaveData.length === 0 && all.length === 0 && primary.former !== null && formerReport !== null) {
     // On another host than before, the former primary is empty because its data was lost.
     if (setReplicaOf(view, primary.former)?.peer !== primary.host) return null;
     return grant(view, primary.former, formerReport.position, "no replica has data");
   }
-  const eligible = eligibleAmong(view, primary, all, mayHaveData);
+  const eligible = eligibleAmong(view, primary, all, sound.length === 0 ? mayHaveData : sound);
   const [highest] = eligible;
   if (highest === undefined) return null;
   const elect = (one: Candidate, reason: string, target = one) =>

@@ -2,7 +2,7 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineRelease, type EngineReport } from "#shared/model/engine-status.ts";
 import { compareRanks, holdsData, type SetReplica, type SetView } from "./replica-set-view.ts";
 import { canRead, releaseName } from "#shared/databases/data-formats.ts";
-import { hasCaughtUp, isLoading, whyNotReady } from "./readiness.ts";
+import { flawOf, hasCaughtUp, isLoading, whyNotReady } from "./readiness.ts";
 
 // Eligibility and ranking of replicas for a failover, switchover, drain or agent shutdown.
 
@@ -57,6 +57,10 @@ export function whyIneligible(candidate: Candidate, change: PrimaryChange): Inel
   const excluded =
     (change.type === "version" ? null : whyExcluded(candidate)) ?? whyTooNew(candidate, change);
   if (excluded !== null) return { reason: excluded };
+  // Once the primary's host has another collation too, a switchover makes nothing worse.
+  const isAsGood = report.damage === undefined && change.primary.report?.hasOtherCollation === true;
+  const flaw = isAsGood ? null : flawOf(report);
+  if (flaw !== null) return { reason: flaw };
   // Without a working primary, a replica that is full is better than none.
   if (report.refuses !== undefined && change.primary.report !== null)
     return { reason: `would refuse writes: ${report.refuses}` };
@@ -115,7 +119,7 @@ function whyTooNew(candidate: Candidate, { others = [] }: PlannedChange): string
 type RankedSet = Pick<SetView, "replicas" | "configuredPrimary">;
 
 /**
- * Orders candidates with equal data, the best first: one that would accept writes, whose data the others can load, on a
+ * Orders candidates with equal data, the best first: one that is sound, that would accept writes, whose data the others can load, on a
  * host in service, not the outgoing primary, of the lowest `replica-priority`, in the outgoing primary's zone, named by
  * the configuration.
  */
@@ -127,6 +131,8 @@ export function rank<C extends Candidate>(
   const zone = set.replicas.find(({ node }) => node === outgoing)?.zone;
   const rankOf = (one: C): readonly number[] =>
     [
+      one.report?.damage === undefined,
+      one.report?.hasOtherCollation === undefined,
       one.report?.refuses === undefined,
       olderThan(one, candidates) === undefined,
       one.inService,

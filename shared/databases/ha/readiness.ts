@@ -33,6 +33,15 @@ export function whyNotReady(report: EngineReport | null, isCaughtUp = true): Not
   return isCaughtUp ? null : { reason: "has not caught up", state: "lagging" };
 }
 
+/**
+ * Returns why a replica may give errors or wrong results, phrased to follow its name; or null. It still confirms writes,
+ * but serves no reads and is not promoted.
+ */
+export function flawOf({ damage, hasOtherCollation }: EngineReport): string | null {
+  if (damage !== undefined) return `has damaged data: ${damage}`;
+  return hasOtherCollation === true ? "is on a host that may sort text differently" : null;
+}
+
 /** Whether a replica is still getting its data, which a backup would have to wait for. */
 export function isSyncing(report: EngineReport): boolean {
   return !report.takesWrites && whyNotReady(report)?.state === "syncing";

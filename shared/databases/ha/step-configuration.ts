@@ -6,6 +6,7 @@ import { predatesRestore } from "./data-position.ts";
 import type { Assignment } from "./desired-replication-role.ts";
 import { holdsData } from "./replica-set-view.ts";
 import { hasStoppedConfirming, mustStopConfirming, predatesElection } from "./step-confirmations.ts";
+import { damageOf } from "./step-damage.ts";
 import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
 import { BACKOFF_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
 import { isLoading } from "./readiness.ts";
@@ -30,6 +31,7 @@ export function configure(now: Step): void {
   const mustStop = mustStopConfirming(now, record);
   const inputs = [
     mustStop,
+    damageOf(now),
     assignment?.version,
     // The cluster's record holds the CA.
     registry.topicVersions.cluster,
@@ -143,6 +145,25 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
         type: "load",
         assignment,
         status: "the replica has loaded the backup and will accept writes shortly",
+      };
+  }
+  const damage = damageOf(now);
+  if (
+    damage !== null &&
+    divergence === null &&
+    now.isManaged &&
+    others.includes(record?.node ?? "") &&
+    primary
+  ) {
+    const isOpen = acceptsWrites(now, primary);
+    if (isOpen === null) return null;
+    if (isOpen && state.peers[primary]?.report?.damage === undefined)
+      return {
+        type: "resync",
+        reason: `the data is damaged: ${damage}`,
+        primary,
+        isRequested,
+        isDamaged: true,
       };
   }
   // Replicas keep their source until the new primary accepts writes, because it may still need data from them.

@@ -3,6 +3,7 @@ import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { announceReplicas, hasOlderReplica, recordAnnouncement, recordReplica } from "./step-replicas.ts";
 import { recordPortProbe, watchDataPath } from "./step-data-path.ts";
+import { whyUnfitAsPrimary } from "./step-damage.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
 import { POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, STARVED_MS_MAX, WRITE_ERROR_MS } from "./timing.ts";
@@ -199,8 +200,12 @@ function serve(now: Step, held: Held, tenure: Tenure): void {
     announceReplicas(now, record, tenure, own);
   }
   const mayMove = record !== undefined && registry.cluster?.settings.automaticFailover !== false;
-  if (mayMove && now.events.some(({ type }) => type === "probe") && hasOlderReplica(now, record, own))
-    start({ type: "handOver", reason: "a replica runs an older version, which cannot load its data" });
+  if (mayMove && held.hasOthers && now.events.some(({ type }) => type === "probe")) {
+    const reason = hasOlderReplica(now, record, own)
+      ? "a replica runs an older version, which cannot load its data"
+      : whyUnfitAsPrimary(now, record.readiness?.ready ?? []);
+    if (reason !== null) start({ type: "handOver", reason });
+  }
   // A full disk is no crash, so the role moves only to a replica that is ready. Full memory does not move it: every
   // replica holds the same data, and would refuse writes too.
   if (own.refuses === undefined) tenure.refusesSinceMs = null;

@@ -4,7 +4,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { shareHistory } from "#shared/model/replication-positions.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary, Readiness } from "#shared/registry/records/replica-set-primary.ts";
-import { hasCaughtUp, whyNotReady } from "./readiness.ts";
+import { flawOf, hasCaughtUp, whyNotReady } from "./readiness.ts";
 import type { Result, Step, Tenure } from "./step-types.ts";
 import { LAG_MS, POLL_MS, RETRY_MS } from "./timing.ts";
 import { nextQuorum } from "./write-quorum.ts";
@@ -91,16 +91,26 @@ function readinessOf(now: Step, record: Primary, tenure: Tenure, synced: readonl
   const { state, registry, local } = now;
   const among = now.assignment?.others ?? [];
   const before = record.readiness;
-  const ready = synced.filter((node) => {
+  const wasReady = (node: string): boolean => (before?.ready ?? record.synced)?.includes(node) === true;
+  const confirming = synced.filter((node) => {
     const { report = null, askedMs = -Infinity } = state.peers[node] ?? {};
     const obstacle = whyNotReady(askedMs < tenure.sinceMs ? null : report);
     // A restarting agent or a change of the primary must not move the read port's connections.
-    const wasReady = (before?.ready ?? record.synced)?.includes(node) === true;
-    return obstacle === null || (obstacle.state === "unreachable" && wasReady);
+    return obstacle === null || (obstacle.state === "unreachable" && wasReady(node));
   });
+  const sound = confirming.filter((node) => {
+    const report = state.peers[node]?.report ?? null;
+    return report === null || flawOf(report) === null;
+  });
+  // A replica can have every write, and still be far behind in applying them.
+  const current = sound.filter((node) => {
+    const lagS = state.report?.replication.find(({ uuid }) => uuid === node)?.lagS ?? 0;
+    return lagS * 1000 <= (wasReady(node) ? LAG_MS : POLL_MS);
+  });
+  const ready = current.length > 0 ? current : sound;
   const isNew = (node: string): boolean =>
     before !== undefined && (before.joining.includes(node) || record.among?.includes(node) === false);
-  const joining = among.filter((node) => isNew(node) && !ready.includes(node));
+  const joining = among.filter((node) => isNew(node) && !confirming.includes(node));
   if (appliedSetOf(registry, local.uuid)?.promise !== "safe") return { ready, joining };
   return { ready, joining, quorum: nextQuorum(before?.quorum, among.length + 1, joining.length) };
 }

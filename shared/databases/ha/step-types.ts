@@ -40,6 +40,8 @@ export interface Observation {
   readonly hasGrantedFailsafeLease: boolean;
   /** The reason of an operator's pending request to resync. */
   readonly resyncRequest: string | null;
+  /** What is damaged in the files of a database that keeps failing to start. */
+  readonly startDamage: string | null;
   /** What has happened since the last step. */
   readonly events: readonly Event[];
 }
@@ -83,7 +85,12 @@ export interface Actions {
   detach(params: { assignment: Assignment; generation: Generation; canResync: boolean }): void;
   restore(params: { job: number; generation: Generation }): void;
   /** Returns why the replica must keep its data for now, or null once it has restarted empty. */
-  resync(params: { reason: string; primary: string | null; isRequested: boolean }): string | null;
+  resync(params: {
+    reason: string;
+    primary: string | null;
+    isRequested: boolean;
+    isDamaged?: true;
+  }): string | null;
 }
 
 export type Action = {

@@ -212,7 +212,8 @@ async function injectFaults(): Promise<AgentProcess> {
   }, LONG);
   process.kill(Number(pid), "SIGSTOP");
   for (const file of await readdir(directory, { recursive: true }))
-    if (/\.(?:rdb|aof)$/.test(file)) await writeFile(join(directory, file), "rubbish\n".repeat(100));
+    // Muster would replace corrupt files by itself.
+    if (file.endsWith(".rdb")) await writeFile(join(directory, file), `REDIS0099${"rubbish\n".repeat(100)}`);
   process.kill(Number(pid), "SIGKILL");
 
   const filling = async (): Promise<void> => {
@@ -255,7 +256,7 @@ async function checkDebugBundle(): Promise<void> {
 
 async function repairCorruptReplica(broken: AgentProcess): Promise<void> {
   await untilListed("database_down", true);
-  expect(await runOrFail(`muster logs shop --on ${broken.name}`, four)).toMatch(/Bad file format|signature/);
+  expect(await runOrFail(`muster logs shop --on ${broken.name}`, four)).toMatch(/handle RDB format version/);
   await vi.waitFor(async () => expect(await runOrFail("muster status")).toContain("databases resync"), LONG);
   await applyRemedy(
     "database_down",

@@ -204,7 +204,7 @@ describe.runIf(HAS_TOOLS)("PostgreSQL's archive", { timeout: 180_000 }, () => {
     },
   );
 
-  test("a backup fails with the name of a file that has an invalid page", async () => {
+  test("a backup fails with the name of a file that has an invalid page, which is remembered", async () => {
     const [primary] = await set.form(1);
     using session = await primary.control.openSession();
     await session.query("CREATE TABLE public.damaged AS SELECT 1 AS value");
@@ -215,6 +215,12 @@ describe.runIf(HAS_TOOLS)("PostgreSQL's archive", { timeout: 180_000 }, () => {
     await using file = await open(join(primary.workDir, "data", path), "r+");
     await file.write("noise", 4000);
     await expect(backUp(primary)).rejects.toThrow(`is damaged: there are invalid pages in ${path}`);
+    await primary.reopen();
+    expect((await primary.engine.report()).damage).toBe("a backup has found invalid pages");
+    await session.query("DROP TABLE public.damaged");
+    await primary.control.checkpoint();
+    await backUp(primary);
+    expect((await primary.engine.report()).damage).toBeUndefined();
   });
 
   test("WAL that no slot holds is discarded, and the gap is noticed", async () => {

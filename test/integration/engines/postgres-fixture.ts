@@ -165,7 +165,12 @@ export class PostgresReplica implements TestInstance, AsyncDisposable {
   #driver(): [LocalControl, PostgresEngine] {
     const clock = new SystemClock();
     const control = new LocalControl(
-      { clock, tlsFiles: (trust) => this.tlsFiles(trust), retainRewoundWal: async () => {} },
+      {
+        clock,
+        tlsFiles: (trust) => this.tlsFiles(trust),
+        retainRewoundWal: async () => {},
+        damageFile: join(this.workDir, "damage.json"),
+      },
       this,
     );
     const { uuid, address: listen } = this.self;

@@ -49,22 +49,32 @@ describe.each([
     await untilReplicated(b, "second");
   }
 
-  async function repairWithoutAnotherCopy(): Promise<void> {
+  async function repairCorruptData(): Promise<void> {
     await corruptSnapshots(b.setting.workDir);
     b.signal("SIGKILL");
     await vi.waitFor(
       async () => expect((await b.status()).error).toMatch(/(?:exited|killed).* \(a data file is corrupt\)/),
       LONG,
     );
+    await untilReplicated(b, "second");
+    const { copies = [], repairedMs } = await b.status();
+    expect([copies.at(-1)?.reason, repairedMs]).toEqual([
+      expect.stringContaining("damaged"),
+      expect.any(Number),
+    ]);
+  }
+
+  async function resyncWithoutAnotherCopy(): Promise<void> {
     const before = (await b.status()).copies;
     await b.reinitialize({ keeps: false }, 3);
     await untilReplicated(b, "second");
     expect(await b.status()).toMatchObject({ error: null, copies: before });
   }
 
-  test("resyncs and keeps a copy of the old data, which survives a repair that discards corrupt data", async () => {
+  test("resyncs and keeps a copy of the old data, also by itself if that is corrupt, unless asked to discard it", async () => {
     await resyncKeepingCopy();
-    await repairWithoutAnotherCopy();
+    await repairCorruptData();
+    await resyncWithoutAnotherCopy();
   }, 180_000);
 
   test("is rejected on the primary", async () => {

@@ -1,6 +1,7 @@
 import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
 import { TICK_MS, WORK_DIR, type Machine } from "./models/machine.ts";
+import { PostgresGuard } from "./models/postgres-guard.ts";
 import { crashWatchdog } from "./models/watchdog.ts";
 import type { FailoverSimulation } from "./simulation.ts";
 
@@ -198,6 +199,11 @@ export const CONTROL_PLANE_FAULTS = {
 
   "watchdog pause": (_sim, machine) => pause(machine.watchdog),
 } satisfies Record<string, Fault>;
+
+/** Only PostgreSQL keeps running with damaged files. */
+export const damagePage: Fault = (_sim, { engine }) => {
+  if (engine instanceof PostgresGuard && engine.directory !== null) engine.directory.isDamaged = true;
+};
 
 /** Faults of the data's path alone. */
 export const PORT_FAULTS = {

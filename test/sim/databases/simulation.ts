@@ -5,7 +5,14 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { Agent } from "./agent.ts";
 import { Cluster } from "./cluster.ts";
-import { CONTROL_PLANE_FAULTS, FAULTS, PORT_FAULTS, stallAnyProcesses, type Fault } from "./faults.ts";
+import {
+  CONTROL_PLANE_FAULTS,
+  damagePage,
+  FAULTS,
+  PORT_FAULTS,
+  stallAnyProcesses,
+  type Fault,
+} from "./faults.ts";
 import type { EngineProcess } from "./models/engine-model.ts";
 import { PORT, TICK_MS, World, type Machine } from "./models/machine.ts";
 import { POSTGRES_MODEL } from "./models/postgres.ts";
@@ -246,6 +253,7 @@ export class FailoverSimulation implements Disposable {
         [STALL, stallAnyProcesses],
         [STALL, stallAnyProcesses],
       );
+    if (this.engine === "postgres" && prng.chance(0.2)) kinds.push(["damaged page", damagePage]);
     if (this.#blocksPorts)
       kinds.push(...Object.entries(PORT_FAULTS), ["blocked port", PORT_FAULTS["blocked port"]]);
     for (let left = 1 + prng.below(FAULTS_MAX); left > 0; left -= 1) {

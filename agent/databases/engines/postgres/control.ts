@@ -28,6 +28,10 @@ export interface ServerStatus {
   /** How many transactions have ended, ever. */
   readonly transactions: number;
   readonly uptimeS: number;
+  /** See `EngineReport.damage`. */
+  readonly damage?: string;
+  /** The host's present `EngineInstallation.collation`. */
+  readonly collation?: string;
   /** Absent for a standby that accepts no sessions. See `storage` of `EngineReport`. */
   readonly storage?: DiskSpace & { readonly unreplayedBytes: number; readonly transactionIdAge: number };
 }
@@ -67,6 +71,8 @@ export interface PostgresControl extends AsyncDisposable {
   tlsFiles(desired: DesiredEngineState): Promise<Readonly<Record<string, string>>>;
   /** Makes a primary's logins, database and extensions the desired ones. Returns what has changed. */
   applyCatalog(desired: DesiredEngineState): Promise<readonly string[]>;
+  /** Call when the data is replaced. */
+  forgetDamage(): Promise<void>;
   /** Moves the WAL that rewinds have removed to the replica's retained copies. */
   retainRewoundWal(): Promise<void>;
 }

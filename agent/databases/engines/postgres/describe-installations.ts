@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { runTool } from "#agent/lib/run-tool.ts";
 import {
   INSTALLATIONS_MAX,
+  majorOfInstallation,
   reportedExtensions,
   type EngineInstallation,
 } from "#shared/model/engine-installations.ts";
@@ -20,13 +21,22 @@ interface Build {
 /** By directory. Every upgrade of a package gives its programs another fingerprint. */
 const builds = new Map<string, Build & Pick<Installation, "fingerprint">>();
 
+/** What `describeInstallations` has last found. The agent calls that periodically. */
+let latest: readonly EngineInstallation[] | null = null;
+
+/** Returns the collation of a major version as status knows it, or null if it is not installed. */
+export async function recentCollationOf(major: number): Promise<string | null> {
+  const all = latest ?? (await describeInstallations().catch(() => []));
+  return all.find((one) => majorOfInstallation(one) === major)?.collation ?? null;
+}
+
 /** Describes each installed major version, for placement. */
 export async function describeInstallations(): Promise<readonly EngineInstallation[]> {
   const all = await findInstallations();
   const used = all.filter((one) => one === all.find(({ major }) => major === one.major));
-  if (used.length === 0) return [];
+  if (used.length === 0) return (latest = []);
   const libc = await outputOf("getconf", "GNU_LIBC_VERSION");
-  return Promise.all(
+  latest = await Promise.all(
     used.slice(0, INSTALLATIONS_MAX).map(async (installation) => {
       const { extensionDirectory, icu } = await buildOf(installation);
       const parts = [libc || "no glibc", icu === undefined ? "no ICU" : `ICU ${icu}`, process.arch];
@@ -37,6 +47,7 @@ export async function describeInstallations(): Promise<readonly EngineInstallati
       };
     }),
   );
+  return latest;
 }
 
 async function buildOf({ directory, major, fingerprint }: Installation): Promise<Build> {

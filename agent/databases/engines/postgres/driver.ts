@@ -144,6 +144,7 @@ export class PostgresEngine implements Engine {
   async resetDataState(): Promise<void> {
     this.#following.obstacle = null;
     this.#data.forgetTask();
+    await this.#replica.control.forgetDamage();
     await this.#replica.control.retainRewoundWal();
   }
 

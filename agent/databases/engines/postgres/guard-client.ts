@@ -47,6 +47,7 @@ const replyValidator = lazyValidator(
     changed: Type.Optional(Type.Array(Text)),
     refused: Type.Optional(Type.Object({ option: Text, reason: Type.String() })),
     error: Type.Optional(Type.String()),
+    isDamaged: Type.Optional(Type.Literal(true)),
   }),
 );
 

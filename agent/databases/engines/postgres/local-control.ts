@@ -7,10 +7,13 @@ import {
 import { writeLeaseFile } from "#agent/databases/engines/lease-file.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import { majorOf } from "#shared/databases/engines/postgres/logic.ts";
 import { ADMIN_DATABASE, ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
 import { ENGINE_CHANGE_MS_MAX, ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { applyCatalog, endForbiddenSessions } from "./catalog.ts";
 import type { PeerStatus, PostgresControl, ServerStatus } from "./control.ts";
+import { DamageRecord } from "./damage-record.ts";
+import { recentCollationOf } from "./describe-installations.ts";
 import { callGuard } from "./guard-client.ts";
 import type { GuardReply, GuardRequest } from "./guard/messages.ts";
 import { statusOfClosed } from "./closed-status.ts";
@@ -26,12 +29,15 @@ interface Deps {
   readonly clock: Clock;
   /** Absent where no database uses the cluster's TLS. */
   readonly tlsFiles?: TlsFiles | undefined;
+  /** A path in the agent's own directory. */
+  readonly damageFile: string;
   readonly retainRewoundWal: () => Promise<void>;
 }
 
 /** Reaches a replica through the unix sockets in its directory. */
 export class LocalControl implements PostgresControl {
   readonly walRetention: WalRetention;
+  readonly damage: DamageRecord;
   readonly #deps: Deps;
   readonly #workDir: string;
   readonly #port: number;
@@ -40,6 +46,7 @@ export class LocalControl implements PostgresControl {
   #inspection: Promise<unknown> = Promise.resolve();
 
   constructor(deps: Deps, { workDir, port }: { readonly workDir: string; readonly port: number }) {
+    this.damage = new DamageRecord(deps.damageFile);
     this.#deps = deps;
     this.#workDir = workDir;
     this.#port = port;
@@ -60,6 +67,19 @@ export class LocalControl implements PostgresControl {
   }
 
   async inspect(): Promise<ServerStatus | null> {
+    const found = await this.#inspectServer();
+    if (found === null) return null;
+    const { checksumFailedAt = null, ...status } = found;
+    const damage = await this.damage.observe(checksumFailedAt);
+    const collation = await recentCollationOf(majorOf(status.version));
+    return { ...status, ...(damage !== null && { damage }), ...(collation !== null && { collation }) };
+  }
+
+  forgetDamage(): Promise<void> {
+    return this.damage.set(null);
+  }
+
+  async #inspectServer(): Promise<(ServerStatus & { readonly checksumFailedAt?: string | null }) | null> {
     if (this.#session?.isOpen !== true) {
       // The server would log each session that it refuses.
       const { isOpen, closed, state } = await this.guard({ type: "inspectClosed" });

@@ -1,3 +1,4 @@
+import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
 import { joinAddress } from "#agent/databases/engines/address.ts";
@@ -72,7 +73,10 @@ async function hostPostgres(
       if (name.startsWith(REWOUND_WAL_PREFIX)) await retain?.(root.below(name), REWOUND_REASON);
   };
   const tlsFiles = certificates && storedTlsFiles({ clock, certificates }, directory);
-  const control = new LocalControl({ clock, tlsFiles, retainRewoundWal }, { workDir, port: listen.port });
+  const control = new LocalControl(
+    { clock, tlsFiles, retainRewoundWal, damageFile: join(directory, "damage.json") },
+    { workDir, port: listen.port },
+  );
   const endpoint = { path: root.below(GUARD_SOCKET).text };
   const isolation = isolationOf({ clock }, setting, { directory, endpoint, hasUserEntry: true });
   const data = async (): Promise<DataFiles> => {

@@ -50,6 +50,7 @@ const STATUS = `
     CASE WHEN pg_is_in_recovery() AND NOT waits THEN greatest(0, pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn())
       ELSE 0 END::float8 AS "unreplayedBytes",
     (SELECT max(greatest(age(datfrozenxid), mxid_age(datminmxid))) FROM pg_database) AS "transactionIdAge",
+    (SELECT max(checksum_last_failure)::text FROM pg_stat_database) AS "checksumFailedAt",
     extract(epoch FROM now() - pg_postmaster_start_time())::float8 AS "uptimeS"
   FROM startup`;
 
@@ -73,10 +74,14 @@ const StatusRow = Type.Object({
   transactions: Type.Number(),
   unreplayedBytes: Type.Number(),
   transactionIdAge: Type.Number(),
+  checksumFailedAt: Nullable(Text),
   uptimeS: Type.Number(),
 });
 
-export async function queryStatus(session: Session, space: DiskSpace): Promise<ServerStatus> {
+export async function queryStatus(
+  session: Session,
+  space: DiskSpace,
+): Promise<ServerStatus & Pick<Static<typeof StatusRow>, "checksumFailedAt">> {
   const [row] = await session.queryPrepared("status", STATUS, [
     [...SHARED_LIMITS, "synchronous_standby_names"],
   ]);

@@ -9,7 +9,7 @@ import { confirmationsOf } from "#shared/databases/engines/postgres/server-setti
 import { INITIAL_TIMELINE, positionIn } from "#shared/databases/engines/postgres/timelines.ts";
 import type { ServerStatus } from "./control.ts";
 import type { GuardState } from "./guard/messages.ts";
-import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
+import { POSTGRES_OPTIONS, postgresOptionsOf } from "#shared/model/postgres-options.ts";
 
 const NO_DATA: Position = "0:0";
 /** PostgreSQL crashes if it cannot write WAL. Below both limits, the space lasts for a switchover under heavy writes. */
@@ -75,6 +75,8 @@ export function reportOf(snapshot: Snapshot, context: Context): EngineReport {
         sync: { phase: "receiving", bytes: task.bytes, totalBytes: task.totalBytes || null },
       }),
     ...(obstacle?.mustRejoin === true && server?.isInRecovery === true && { diverged: true }),
+    ...(server?.damage !== undefined && { damage: server.damage }),
+    ...(hasOtherCollation(server, desired) && { hasOtherCollation: true }),
     ...(server?.isInRecovery === true && !context.hasStreamed && { reloaded: true }),
     ...(takesWrites && confirming < confirmationsOf(desired?.replicaSet ?? null) && { lacksQuorum: true }),
     ...(desired?.replicaSet?.promise === "safe" && { promise: "safe" }),
@@ -87,6 +89,11 @@ export function reportOf(snapshot: Snapshot, context: Context): EngineReport {
     uptimeS: server?.uptimeS ?? 0,
     replication: linksOf(snapshot, context),
   };
+}
+
+function hasOtherCollation(server: ServerStatus | null, desired: DesiredEngineState | null): boolean {
+  const recorded = desired?.cfg[POSTGRES_OPTIONS.collation];
+  return recorded !== undefined && (server?.collation ?? recorded) !== recorded;
 }
 
 function storageOf(

@@ -34,6 +34,8 @@ export class DataDirectory extends LogFile<WalRecord> {
   /** Recovery must get this far, on this timeline, before the server accepts connections. */
   minRecovery = { timeline: INITIAL_TIMELINE, lsn: 0 };
   wasShutDown = true;
+  /** Whether a page has failed its checksum. */
+  isDamaged = false;
   /** How many records are on disk. */
   flushed: number;
   writes: Write[];

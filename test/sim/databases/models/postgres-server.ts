@@ -208,6 +208,7 @@ export class PostgresServer {
       })),
       settings: this.settings,
       pendingRestart: [],
+      ...(directory.isDamaged && { damage: "a page has failed its checksum" }),
       connections: this.#commits.length,
       transactions: directory.writes.length,
       uptimeS: (machine.world.nowMs - this.#startedMs) / 1000,

@@ -110,6 +110,7 @@ function controlOf(agent: AgentProcess): PostgresControl {
         directory.sync();
         return ["user"];
       }),
+    forgetDamage: async () => {},
     retainRewoundWal: async () => (await agent.locate(REWOUND_WAL_PATH)).remove(),
     [Symbol.asyncDispose]: async () => {},
   };

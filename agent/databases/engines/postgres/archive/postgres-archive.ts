@@ -60,7 +60,10 @@ interface StateRow extends Pick<LogPosition, "systemId" | "lsn">, Pick<LogState,
 
 interface Deps {
   readonly clock: Clock;
-  readonly control: Pick<LocalControl, "guard" | "inStatusSession" | "openSession" | "walRetention">;
+  readonly control: Pick<
+    LocalControl,
+    "damage" | "guard" | "inStatusSession" | "openSession" | "walRetention"
+  >;
 }
 
 type Kind = keyof typeof ARCHIVE_DIRECTORIES;
@@ -208,7 +211,10 @@ export class PostgresArchive implements ArchiveDriver {
     };
     try {
       const reply = control.guard({ type: "archive", work }, WORK_MS_MAX);
-      const { error } = await raceAbort(Promise.race([reply, watchSpace()]), signal);
+      const { error, isDamaged } = await raceAbort(Promise.race([reply, watchSpace()]), signal);
+      if (isDamaged === true) await control.damage.set("a backup has found invalid pages");
+      // A full backup verifies every page.
+      else if (error === undefined && work.type === "backUp") await control.damage.set(null);
       if (error !== undefined) throw error === WAL_DISCARDED ? new LogDiscarded(error) : new Error(error);
     } finally {
       ended.abort();

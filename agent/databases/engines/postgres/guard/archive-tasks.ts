@@ -126,11 +126,13 @@ async function backUp({ port, history, fromLsn }: Work<"backUp">, repository: Re
   }
 }
 
+export class DataDamaged extends Error {}
+
 /** Rejects if the backup has found invalid pages. */
 async function lastSegmentOfBackup(repository: Repository): Promise<number> {
   const { lastSegment, damagedFiles } = await readBackupInfo(repository);
   if (damagedFiles.length > 0)
-    throw new Error(
+    throw new DataDamaged(
       `the primary's data is damaged: there are invalid pages in ${formatNameList(damagedFiles)}`,
     );
   const segment = parseSegmentName(lastSegment);

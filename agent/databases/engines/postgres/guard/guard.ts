@@ -1,5 +1,5 @@
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { runArchiveWork } from "./archive-tasks.ts";
+import { DataDamaged, runArchiveWork } from "./archive-tasks.ts";
 import { acceptsSessions, inspectClosedStandby } from "./closed-standby.ts";
 import { protectConfigFiles, validateSettings, writeConfigFiles } from "./config-files.ts";
 import { DataSummary } from "./data-summary.ts";
@@ -50,7 +50,10 @@ export class Guard {
   }
 
   async respond(request: GuardRequest): Promise<GuardReply> {
-    const result = await this.#execute(request).catch((error: unknown) => ({ error: errorMessage(error) }));
+    const result = await this.#execute(request).catch((error: unknown) => ({
+      error: errorMessage(error),
+      ...(error instanceof DataDamaged && { isDamaged: true as const }),
+    }));
     return { ...result, state: await this.#report(request) };
   }
 

@@ -108,4 +108,6 @@ export interface GuardReply {
   readonly refused?: { readonly option: string; readonly reason: string };
   /** Why the request has failed. */
   readonly error?: string;
+  /** Set if the request has failed because the data is damaged. */
+  readonly isDamaged?: true;
 }

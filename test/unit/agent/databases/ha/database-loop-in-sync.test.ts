@@ -11,7 +11,7 @@ import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts"
 
 // The loop runs on peer-1, which hosts primary `a`; `b` and `c` are replicas.
 
-type NodeState = Readonly<{ changes: number; refuses?: string; position?: string }>;
+type NodeState = Readonly<{ changes: number } & Partial<EngineReport>>;
 
 let clock: FakeClock;
 let registry: LocalRegistry;
@@ -66,6 +66,34 @@ afterEach(() => loop[Symbol.asyncDispose]());
 test("records the in-sync replicas in the registry", () => {
   expect(synced()).toEqual(["b", "c"]);
 });
+
+/** Lets `a` see its replicas apply the writes this many seconds late. Returns the ready ones. */
+async function readyWith(lagsS: Record<string, number>, flaws: Record<string, Partial<EngineReport>> = {}) {
+  const link = (uuid: string, lagS: number) => ({ uuid, address: null, state: "follow", lagS, error: null });
+  nodeStates["a"] = { changes: 5, replication: Object.entries(lagsS).map((one) => link(...one)) };
+  for (const node of ["b", "c"])
+    nodeStates[node] = { changes: 5, replication: [link("a", 0)], ...flaws[node] };
+  await clock.advance(LAG_MS);
+  return registry.state.masters.get(SET)?.readiness?.ready;
+}
+
+test("a replica that applies writes late is ready only while no other is current", async () => {
+  await readyWith({ b: 0, c: 0 });
+  expect(await readyWith({ b: 0, c: 3 })).toEqual(["b", "c"]);
+  expect(await readyWith({ b: 0, c: 6 })).toEqual(["b"]);
+  expect(await readyWith({ b: 0, c: 3 }), "until it has caught up").toEqual(["b"]);
+  expect(await readyWith({ b: 60, c: 60 })).toEqual(["b", "c"]);
+});
+
+test.each([{ damage: "a page" }, { hasOtherCollation: true }] as const)(
+  "a replica with %j is neither ready nor a successor",
+  async (flaw) => {
+    expect(await readyWith({ b: 0, c: 60 }, { b: flaw })).toEqual(["c"]);
+    expect(await bestCandidate()).toBe("c");
+    expect(await readyWith({ b: 0, c: 0 }, { b: flaw, c: flaw })).toEqual([]);
+    expect([await bestCandidate(), synced()]).toEqual([null, ["b", "c"]]);
+  },
+);
 
 test("drops a persistently lagging replica until it catches up", async () => {
   nodeStates = { a: { changes: 9 }, b: { changes: 9 }, c: { changes: 5 } };

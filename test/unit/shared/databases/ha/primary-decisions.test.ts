@@ -1001,3 +1001,44 @@ describe("an election among Redis replicas that load, join or differ in version"
     expect(elect({ b: {}, c: {}, d: empty, e: empty }, { master, nodes, quorum: 2 })).toBe(expected);
   });
 });
+
+describe("an election in a safe set", () => {
+  /** `a` is lost unless it has a report. */
+  const elect = (reports: Record<string, Partial<EngineReport> & { changes?: number }>, more: Case = {}) =>
+    decide({
+      master: { ...FREE, released: false },
+      quorum: 2,
+      vacantMs: REPORT_MS,
+      changeCounts: Object.fromEntries(Object.keys(reports).map((node) => [node, 9])),
+      reportOf: (node) =>
+        node in reports ? { ...reportWith(LINK, reports[node]?.changes), ...reports[node] } : null,
+      ...more,
+    });
+
+  test("counts only the replicas that have stopped confirming the last primary's writes", () => {
+    expect(elect({ b: { confirmsFrom: 7 }, c: { confirmsFrom: 6 } })).toMatchObject({
+      type: "ask",
+      isUrgent: true,
+    });
+    expect(elect({ b: { confirmsFrom: 7 }, c: { confirmsFrom: 7 } })).toMatchObject({ node: "b" });
+  });
+
+  test("needs none of that once the last primary has left its final position", () => {
+    const master = { ...FREE, position: '{"1":9}' };
+    expect(elect({ b: { confirmsFrom: 0 } }, { master })).toMatchObject({ node: "b" });
+  });
+
+  describe.each([{ damage: "a page" }, { hasOtherCollation: true }] as const)("with %j", (flaw) => {
+    test("lets a sound replica catch up from the flawed one", () => {
+      expect(elect({ b: flaw, c: { changes: 5 } })).toMatchObject({ node: "c", position: '{"1":9}' });
+    });
+
+    test("promotes a flawed replica only if all are, or by force", () => {
+      expect(elect({ b: flaw, c: flaw })).toMatchObject({ type: "ask" });
+      expect(elect({ a: flaw, b: flaw, c: flaw })).toMatchObject({ type: "master.grant" });
+      expect(elect({ b: flaw, c: flaw }, { configuredPrimary: "c", version: 2 })).toMatchObject({
+        node: "c",
+      });
+    });
+  });
+});

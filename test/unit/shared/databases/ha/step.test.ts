@@ -37,6 +37,7 @@ test("does not mutate its inputs from promotion to demotion", () => {
       otherOwner: () => null,
       hasGrantedFailsafeLease: false,
       resyncRequest: null,
+      startDamage: null,
       events,
     };
     const decision = step(deepFreeze(state), deepFreeze(observation));
