@@ -46,8 +46,8 @@ async function cutPower(host: AgentProcess): Promise<void> {
 
 beforeAll(async () => {
   hosts = await stack.use(await TestFleet.create()).startCluster(3);
-  const options = ["--engine", "postgres", "--memory", "128M", "--read-port", String(READ_PORT)];
-  shop = await cli().databases("create", "shop", ...options);
+  shop = await cli().databases("create", "shop", "--engine", "postgres", "--memory", "128M");
+  await cli().runJson("databases", "change", "shop", "--read-port", String(READ_PORT));
   await valueAt(
     addressOn((await settled())[0]),
     `CREATE TABLE orders AS SELECT generate_series(1, ${ROWS}) AS id`,

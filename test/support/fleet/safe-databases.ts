@@ -48,7 +48,7 @@ export class SafeDatabase {
     const [first] = this.#agents as [AgentProcess];
     let primary: AgentProcess | undefined;
     await first.until(`all replicas of ${this.engine} follow a primary`, async () => {
-      const { nodes = [] } = await accessAt(first, this.name);
+      const { nodes } = await accessAt(first, this.name);
       primary = this.#agents.find(({ name }) => name === nodes.find((one) => one.takes_writes)?.host);
       return primary !== undefined && nodes.every(({ state }) => state === "writes" || state === "follows");
     });
