@@ -51,9 +51,12 @@ export function extractLogErrors(output: string): string {
   return errors.join("; ").slice(0, CHARS_MAX);
 }
 
-function diagnose(exit: ProcessExit, errors: string): string | undefined {
-  // A process that was killed from outside logged nothing about the cause.
-  if (exit.type === "signal" && exit.signal === "SIGKILL") return undefined;
+/** A process that was killed from outside logged nothing about the cause. */
+function wasKilled(exit: ProcessExit): boolean {
+  return exit.type === "signal" && exit.signal === "SIGKILL";
+}
+
+function diagnose(errors: string): string | undefined {
   return DIAGNOSES.find(([pattern]) => pattern.test(errors))?.[1];
 }
 
@@ -94,7 +97,7 @@ export class ExitReason {
   async describe(): Promise<string | null> {
     const exit = this.#exit;
     if (exit === null) return null;
-    const diagnosis = diagnose(exit, await this.#readErrors());
+    const diagnosis = wasKilled(exit) ? undefined : diagnose(await this.#readErrors());
     const cause = describeExit(exit);
     const state = this.#exits >= CRASH_LOOP_EXITS ? `crash-looping, ${cause}` : cause;
     return diagnosis === undefined ? state : `${state} (${diagnosis})`;
@@ -103,7 +106,7 @@ export class ExitReason {
   async #examine(exit: ProcessExit): Promise<void> {
     const output = await this.#readErrors();
     if (this.#exit === exit)
-      this.#corruptExits = diagnose(exit, output) === CORRUPT ? this.#corruptExits + 1 : 0;
+      this.#corruptExits = !wasKilled(exit) && diagnose(output) === CORRUPT ? this.#corruptExits + 1 : 0;
     if (output !== "")
       this.#log.warn(
         { workDir: this.#directory, reason: describeExit(exit), output },

@@ -16,6 +16,7 @@ import { ENGINE_KINDS, SafeDatabase, type KeyClient } from "#test/support/fleet/
 
 const LONG = { timeout: 90_000, interval: 100 };
 const WRITE_EVERY_MS = 5;
+const RETRY_MS = 50;
 /** From less than a lease to well beyond a failover. */
 const STALL_MS = [1000, 9000] as const;
 
@@ -30,6 +31,8 @@ const PROCESSES: Record<string, (host: AgentProcess) => Promise<readonly (number
   ],
   proxy: async ({ dir }) => [await pidIn(join(dir, "forwarder"))],
 };
+
+const COMBINATIONS = 2 ** Object.keys(PROCESSES).length - 1;
 
 async function childrenOf(pid: number | null): Promise<number[]> {
   const text = await readFile(`/proc/${pid}/task/${pid}/children`, "utf8").catch(() => "");
@@ -75,29 +78,38 @@ test.each(selectSeeds(30, 2))(
 
     const enough = new AbortController();
     using _ = { [Symbol.dispose]: () => enough.abort() };
-    const runs = writers.map((writer) => ({ ...writer, acknowledged: [] as string[] }));
+    // Such a client stays with the old primary whatever the proxies learn. Redis takes writes only at its proxy port.
+    await using direct = new AsyncDisposableStack();
+    const pinned = [];
+    for (const database of databases.filter(({ engine }) => engine !== "redis"))
+      pinned.push({
+        database,
+        address: database.replicaAt(target),
+        client: direct.use(await database.connect()),
+      });
+    const runs = [...writers, ...pinned].map((writer) => ({ ...writer, acknowledged: [] as string[] }));
     const writing = runs.map(async ({ client, address, acknowledged }) => {
       for (let n = 0; !enough.signal.aborted; n += 1) {
         const key = `${seed} ${address} ${n}`;
         await client.write(address, key, "x").then(
           () => acknowledged.push(key),
-          () => {},
+          () => sleep(RETRY_MS),
         );
         await sleep(WRITE_EVERY_MS);
       }
     });
-    const untilAllWrite = (): Promise<unknown> => {
-      const before = runs.map(({ acknowledged }) => acknowledged.length);
-      return vi.waitUntil(() => runs.every((run, at) => run.acknowledged.length > (before[at] ?? 0)), LONG);
+    const untilWritten = (some: typeof runs): Promise<unknown> => {
+      const before = some.map(({ acknowledged }) => acknowledged.length);
+      return vi.waitUntil(() => some.every((run, at) => run.acknowledged.length > (before[at] ?? 0)), LONG);
     };
-    await untilAllWrite();
+    await untilWritten(runs);
 
-    // The seeds take the primaries' host through all combinations, the largest first.
+    // The seeds take the primaries' host through all combinations, the largest first. In the first round, all outlast a failover.
     const kinds = Object.entries(PROCESSES);
     const stalled = hosts.flatMap((host) =>
       kinds
         .filter((_kind, bit) =>
-          host === target ? (((seed - 1) % 15) >> (3 - bit)) % 2 === 0 : prng.chance(0.1),
+          host === target ? (((seed - 1) % COMBINATIONS) >> (3 - bit)) % 2 === 0 : prng.chance(0.1),
         )
         .map(([name, find]) => ({ host, name, find, ms: prng.between(...STALL_MS) })),
     );
@@ -105,18 +117,18 @@ test.each(selectSeeds(30, 2))(
     const pids = found.map((some) => some.filter((pid) => pid !== null));
     expect(stalled.filter((_one, at) => pids[at]?.length === 0)).toEqual([]);
     signal(pids.flat(), "SIGSTOP");
-    const leastMs = prng.pick([0, STALL_MS[1] - STALL_MS[0]]);
+    const leastMs = seed <= COMBINATIONS ? STALL_MS[1] : 0;
     await Promise.all(
       stalled.map(({ ms }, at) => sleep(Math.max(ms, leastMs)).then(() => signal(pids[at] ?? [], "SIGCONT"))),
     );
 
     for (const database of databases) await database.settled();
-    await untilAllWrite();
+    await untilWritten(runs.slice(0, writers.length));
     enough.abort();
     await Promise.all(writing);
     const what = stalled.map(({ host, name }) => `${name} on ${host.name}`).join(", ");
-    for (const { database, client, address, acknowledged } of runs) {
-      const lost = await vi.waitFor(() => client.missing(address, acknowledged), LONG);
+    for (const { database, client, acknowledged } of runs) {
+      const lost = await vi.waitFor(() => client.missing(database.portAt(target), acknowledged), LONG);
       expect.soft(lost.length, `${database.engine}, after a stall of ${what}`).toBe(0);
     }
   },

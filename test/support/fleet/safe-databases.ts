@@ -36,6 +36,11 @@ export class SafeDatabase {
     return `${address}:${this.#access.port}`;
   }
 
+  /** Returns the address of a host's replica. */
+  replicaAt({ name }: AgentProcess): string {
+    return this.#access.nodes.find(({ host }) => host === name)?.address ?? "";
+  }
+
   /** Returns a client that does one thing at a time. */
   async connect(): Promise<KeyClient> {
     const login = { name: this.#access.user ?? "", password: this.#access.password ?? "" };
