@@ -17,8 +17,8 @@ import { ENGINE_KINDS, SafeDatabase, type KeyClient } from "#test/support/fleet/
 const LONG = { timeout: 90_000, interval: 100 };
 const WRITE_EVERY_MS = 5;
 const RETRY_MS = 50;
-/** From less than a lease to well beyond a failover. */
-const STALL_MS = [1000, 9000] as const;
+/** From less than a lease to beyond a failover after the long lease of a busy host. */
+const STALL_MS = [1000, 14_000] as const;
 
 /** Finds the processes of each kind on a host. */
 const PROCESSES: Record<string, (host: AgentProcess) => Promise<readonly (number | null)[]>> = {
