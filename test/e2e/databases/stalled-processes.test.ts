@@ -104,12 +104,16 @@ test.each(selectSeeds(30, 2))(
     };
     await untilWritten(runs);
 
-    // The seeds take the primaries' host through all combinations, the largest first. In the first round, all outlast a failover.
+    // The seeds take the primaries' host through all combinations, the largest first. In the first round, only that
+    // host stalls, and for long enough that a failover happens.
+    const isFirstRound = seed <= COMBINATIONS;
     const kinds = Object.entries(PROCESSES);
     const stalled = hosts.flatMap((host) =>
       kinds
         .filter((_kind, bit) =>
-          host === target ? (((seed - 1) % COMBINATIONS) >> (3 - bit)) % 2 === 0 : prng.chance(0.1),
+          host === target
+            ? (((seed - 1) % COMBINATIONS) >> (3 - bit)) % 2 === 0
+            : !isFirstRound && prng.chance(0.15),
         )
         .map(([name, find]) => ({ host, name, find, ms: prng.between(...STALL_MS) })),
     );
@@ -117,7 +121,7 @@ test.each(selectSeeds(30, 2))(
     const pids = found.map((some) => some.filter((pid) => pid !== null));
     expect(stalled.filter((_one, at) => pids[at]?.length === 0)).toEqual([]);
     signal(pids.flat(), "SIGSTOP");
-    const leastMs = seed <= COMBINATIONS ? STALL_MS[1] : 0;
+    const leastMs = isFirstRound ? STALL_MS[1] : 0;
     await Promise.all(
       stalled.map(({ ms }, at) => sleep(Math.max(ms, leastMs)).then(() => signal(pids[at] ?? [], "SIGCONT"))),
     );
