@@ -8,7 +8,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { CfgRefused, EngineUnreachable, type Engine } from "#agent/databases/engines/engine-interface.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
@@ -34,6 +34,9 @@ import { IsolationRestarter } from "#agent/databases/isolation-restarter.ts";
 import type { LocalStateStore } from "./local-state.ts";
 import { runReinitializeTask } from "#agent/databases/tasks/reinitialize-replica.ts";
 import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
+import { DiskGuard, type Standing } from "#agent/databases/data/disk-guard.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { writeQuorumOf } from "#shared/databases/availability.ts";
 import { runRestoreTask, type RestoreDeps } from "#agent/databases/tasks/restore-backup.ts";
 import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
@@ -44,6 +47,8 @@ import { splitStorage } from "#shared/model/storage-fields.ts";
 import { nodeOf } from "#shared/registry/queries/databases.ts";
 
 const TEXT_CHARS_MAX = 500;
+const SUSPENDED =
+  "muster has stopped it, because it was filling its host's disk; it starts again once you free up space there";
 
 interface Deps {
   readonly registry: Registry;
@@ -68,6 +73,8 @@ interface Deps {
   /** Whether the stopping agent is about to start again. See `DatabaseLoop`. */
   readonly willRestart: () => Promise<boolean>;
   readonly busyTimeoutMs: () => number;
+  /** Set if the database's directory is on no real disk. */
+  readonly isDiskless?: true;
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Returns the version of an engine installed on this host, or null if unknown. */
@@ -120,6 +127,8 @@ export class Database implements AsyncDisposable {
   readonly #reinitializer: Reinitializer;
   readonly #isolationRestarter: IsolationRestarter;
   readonly #sharder: Sharder | null;
+  /** Null unless muster manages the database's files. */
+  readonly #diskGuard: DiskGuard | null;
   /** The pending request for the database's status report, shared by concurrent callers. */
   #pendingReport: Promise<EngineReport | null> | null = null;
   #lastReport: EngineReport | null = null;
@@ -177,7 +186,21 @@ export class Database implements AsyncDisposable {
       hasGrantedFailsafeLease: () => this.#hasGranted() || this.#failsafe.isBehind,
       startWatchdog: () => hosted.startWatchdog(),
       onPhaseChange: () => this.#sharder?.wake(),
+      diskLimits: () => this.#diskGuard?.limits,
     });
+    this.#diskGuard =
+      managed && engine.disk !== undefined && deps.isDiskless !== true
+        ? new DiskGuard({
+            ...deps,
+            control: { usedBytes: () => this.#reinitializer.dataBytes(), ...engine.disk },
+            space: () => readDiskSpace(workDir),
+            standing: () => this.#standing(deps.reportOf),
+            compactedBytes: () =>
+              ENGINES[this.kind].hasDumps ? (this.#loop.state.report?.dataBytes ?? null) : null,
+            process: this.#reinitializer,
+            onLimitChange: () => this.#loop.wake(),
+          })
+        : null;
     this.#isolationRestarter = new IsolationRestarter(
       {
         ...deps,
@@ -213,6 +236,7 @@ export class Database implements AsyncDisposable {
     database.#loop.wake();
     database.#sharder?.start();
     database.#isolationRestarter.start();
+    database.#diskGuard?.start();
     return database;
   }
 
@@ -220,6 +244,22 @@ export class Database implements AsyncDisposable {
     this.#loop.wake({ type: "started" });
     this.#isolationRestarter.wake();
     this.#sharder?.wake();
+  }
+
+  #standing(reportOf: Deps["reportOf"]): Standing {
+    const { state } = this.#registry;
+    const set = appliedSetOf(state, this.uuid);
+    const primary = state.masters.get(set?.uuid ?? "")?.node ?? null;
+    if (set === undefined || primary === null) return { type: "vacant" };
+    const others = set.nodes.flatMap(({ uuid, off }) => (uuid === this.uuid || off ? [] : uuid));
+    const quorum = writeQuorumOf(state, set) ?? 1;
+    if (primary !== this.uuid)
+      return {
+        type: "follower",
+        askOthers: async () => ({ quorum, reports: await Promise.all(others.map(reportOf)) }),
+      };
+    const reports = others.map((node) => this.#loop.state.peers[node]?.report ?? null);
+    return { type: "primary", others: { quorum, reports } };
   }
 
   get uuid(): string {
@@ -290,7 +330,9 @@ export class Database implements AsyncDisposable {
     const { repairedMs } = this.#localState.current;
     const backup = backups?.backupStatusOf(this.uuid);
     const isOlder = installed !== null && report !== null && report.version !== installed;
-    const fault = this.#accessError ?? (await this.#exitReason.describe());
+    const fault = this.#reinitializer.isSuspended
+      ? SUSPENDED
+      : (this.#accessError ?? (await this.#exitReason.describe()));
     const election =
       fault === null
         ? describeBlockedElection(this.#registry.state, this.uuid, {
@@ -319,6 +361,7 @@ export class Database implements AsyncDisposable {
       ),
       ...(election && { awaits: election.awaits.slice(0, TEXT_CHARS_MAX) }),
       report,
+      ...this.#reinitializer.turn.statusWith(report, this.#reinitializer.isBusy),
       ...(isOlder ? { installed } : {}),
       ...(this.#isolationRestarter.needsIsolation ? { beside: true } : {}),
       ...(copies.length === 0 ? {} : { copies: [...copies] }),
@@ -328,6 +371,7 @@ export class Database implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#diskGuard?.[Symbol.dispose]();
     await this.#isolationRestarter[Symbol.asyncDispose]();
     await Promise.all([this.#loop[Symbol.asyncDispose](), this.#sharder?.[Symbol.asyncDispose]()]);
     await this.#reinitializer[Symbol.asyncDispose]();
@@ -373,6 +417,8 @@ export class Database implements AsyncDisposable {
     );
     return {
       ...report,
+      ...this.#diskGuard?.report,
+      ...(report.isMemoryFull === true && { refuses: report.refuses ?? "" }),
       ...(this.#reinitializer.isRestarting && { isRestarting: true }),
       ...(response === null && { isBusy: true }),
       ...(warning === null ? {} : { warning }),

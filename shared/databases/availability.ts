@@ -20,7 +20,8 @@ type State = Readonly<RegistryState>;
 export function whyNotWritable(state: State, set: ReplicaSet, report: EngineReport): string | null {
   if (report.isBusy === true) return "the primary is busy and does not respond";
   if (!report.takesWrites) return "the primary is read-only";
-  if (report.refuses !== undefined && report.storage === undefined) return report.refuses;
+  if (report.refuses !== undefined && (report.storage === undefined || report.onlyDeletes === true))
+    return report.refuses;
   const quorum = writeQuorumOf(state, set);
   const engine = engineOf(state, set);
   if (quorum === null || engine === undefined) return null;

@@ -1,5 +1,6 @@
 import type { Position } from "#shared/model/engine-status.ts";
 import type { LoginRole } from "#shared/model/database-logins.ts";
+import type { DiskStage } from "./disk-pressure.ts";
 import type { ReplicaTrust } from "./tls.ts";
 
 export interface Login {
@@ -33,8 +34,19 @@ export interface Peer {
   readonly address: string;
 }
 
+/** The part of a replica's desired state that follows from its host's disk. See disk-pressure.ts. */
+export interface DiskLimits {
+  /**
+   * Set while the database must not grow. Clients can then only read and delete. With `overrun`, an engine whose
+   * clients can override that shuts them out.
+   */
+  readonly diskLimit?: DiskStage;
+  /** Set while a second copy of the data would not fit, so that the engine must not write one to shorten its log. */
+  readonly pausesCompaction?: true;
+}
+
 /** The complete desired state of a database. Anything absent from it is removed from the database. */
-export interface DesiredEngineState {
+export interface DesiredEngineState extends DiskLimits {
   /** The application's database login; null for none. */
   readonly user: Login | null;
   readonly replUser: Login | null;

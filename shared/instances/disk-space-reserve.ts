@@ -4,7 +4,7 @@ export interface DiskSpace {
   readonly freeBytes: number;
 }
 
-/** A disk's free space and each instance's usage in bytes, by UUID, excluding its virtual disks. */
+/** A disk's free space and each instance's usage in bytes, by UUID. */
 export interface DiskUsageSample extends DiskSpace {
   readonly usedByInstance: ReadonlyMap<string, number>;
 }
@@ -12,7 +12,9 @@ export interface DiskUsageSample extends DiskSpace {
 /** Disk space that instances must leave for the agent and databases. Small disks reserve `RESERVE_FRACTION`. */
 const RESERVE_BYTES_MAX = 2 * 1024 ** 3;
 const RESERVE_FRACTION = 0.1;
-/** Per-instance usage is tracked once free space falls below this multiple of the reserve. */
+/** The default of `disk.reserve_mb`, below which the registry refuses changes. */
+const FLOOR = { bytes: 64 * 1024 ** 2, fraction: 0.05 };
+/** Each workload's usage is tracked once free space falls below this multiple of the reserve. */
 const LOW_SPACE_FACTOR = 3;
 /** Assumed upper bound on any disk's write rate. */
 const WRITE_BYTES_PER_S_MAX = 2 * 1024 ** 3;
@@ -23,6 +25,19 @@ const CULPRIT_SHARE_MIN = 0.25;
 
 export function reserveOf({ totalBytes }: DiskSpace): number {
   return Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_FRACTION);
+}
+
+/** Returns the free space that workloads can share. The rest is for the registry alone. */
+export function roomOf({ totalBytes, freeBytes }: DiskSpace): number {
+  return Math.max(0, freeBytes - Math.min(FLOOR.bytes, totalBytes * FLOOR.fraction));
+}
+
+/**
+ * Whether a workload has grown by more, since its disk became low on space, than the room that it leaves. So each runaway
+ * gets at most half of what is left, and one that grows slowly beside it is not blamed.
+ */
+export function isOverShare(disk: DiskSpace, grownBytes: number): boolean {
+  return grownBytes > roomOf(disk);
 }
 
 /** Returns the space that backups and copies may take. Negative once the reserve is in use. */
@@ -40,15 +55,22 @@ export function nextCheckDelayMs(disk: DiskSpace): number {
   return Math.min(CHECK_INTERVAL_MS_MAX, Math.max(CHECK_INTERVAL_MS_MIN, ms));
 }
 
-/** Returns the instance to kill to protect the disk space reserve. Null if space suffices or none is to blame. */
-export function instanceFillingDisk(before: DiskUsageSample, now: DiskUsageSample): string | null {
+/**
+ * Returns the instance to kill to protect the disk space reserve. Null if space suffices or none is to blame.
+ *
+ * @param base The least that each instance has used since the disk became low on space.
+ */
+export function instanceFillingDisk(
+  base: DiskUsageSample["usedByInstance"],
+  before: DiskUsageSample,
+  now: DiskUsageSample,
+): string | null {
   const consumed = before.freeBytes - now.freeBytes;
   if (now.freeBytes >= reserveOf(now) || consumed <= 0) return null;
   // A newly started instance's existing files do not count as growth in its disk usage.
-  const grown = [...now.usedByInstance].map(([uuid, bytes]) => ({
-    uuid,
-    bytes: bytes - (before.usedByInstance.get(uuid) ?? bytes),
-  }));
+  const grown = [...now.usedByInstance]
+    .filter(([uuid, bytes]) => isOverShare(now, bytes - (base.get(uuid) ?? bytes)))
+    .map(([uuid, bytes]) => ({ uuid, bytes: bytes - (before.usedByInstance.get(uuid) ?? bytes) }));
   const [largest] = grown.toSorted((a, b) => b.bytes - a.bytes);
   return largest !== undefined && largest.bytes >= consumed * CULPRIT_SHARE_MIN ? largest.uuid : null;
 }

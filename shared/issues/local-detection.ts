@@ -174,8 +174,10 @@ function databaseIssueOf(
   const error = awaits ?? fullError;
   const obstacle = { why: error ?? "", ...(awaits !== undefined && { cause: "election" as const }) };
   if (report === null) return { kind: "database_down", ...obstacle };
-  if (report.takesWrites && report.refuses !== undefined)
-    return { kind: "database_full", why: report.refuses, ...(report.isMemoryFull && { cause: "memory" }) };
+  if (report.takesWrites && report.refuses !== undefined) {
+    const cause = report.isMemoryFull === true ? "memory" : report.onlyDeletes && "disk";
+    return { kind: "database_full", why: report.refuses, ...(cause && { cause }) };
+  }
   const { node: primary = null, begun = false } = registry.masters.get(set.uuid) ?? {};
   if (begun && set.source === undefined) {
     if (primary === null) return { kind: "database_unwritable", ...obstacle };

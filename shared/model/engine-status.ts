@@ -97,8 +97,14 @@ const CommonReport = Type.Object({
   stuck: Type.Optional(Type.Literal(true)),
   /** The backup restore that the database's data derives from. Absent if there was none. */
   generation: Type.Optional(Generation),
-  /** Why a writable database still rejects writes: its memory or disk is full. With `storage`, it is only about to. */
+  /** Why a writable database still rejects writes: its memory or disk is full. With `storage`, it is only about to, unless `onlyDeletes` is set. */
   refuses: Type.Optional(Text),
+  /** The free space of the replica's disk, while that is low. See shared/databases/disk-pressure.ts. */
+  lowDiskBytes: Type.Optional(Type.Number()),
+  /** Set if the replica has taken its share of that disk. */
+  isDiskFull: Type.Optional(Type.Literal(true)),
+  /** Set while clients can only read and delete, for lack of space on this disk or on those of other replicas. */
+  onlyDeletes: Type.Optional(Type.Literal(true)),
   /** Set if the cause of `refuses` is the memory limit. */
   isMemoryFull: Type.Optional(Type.Literal(true)),
   /** Set if a primary with the trait `hasQuorum` has too few replicas for its write quorum. */
@@ -224,6 +230,8 @@ export const EngineStatus = Type.Object({
   awaits: Type.Optional(Text),
   /** The database's self-reported status. Null while it is unresponsive. */
   report: Nullable(AnyReport),
+  /** Set while the replica asks for its turn to resync, or has it. See shared/databases/resync-turns.ts. */
+  resync: Type.Optional(Type.Enum(["claimed", "running"])),
   /** The installed engine version, if it differs from the running one. */
   installed: Type.Optional(Text),
   /**

@@ -4,11 +4,11 @@ import type { EngineDump } from "#agent/databases/engines/engine-interface.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { spareBytesOf } from "#shared/instances/disk-space-reserve.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
 const STAGE = "muster-backup";
 /** Disk space that must stay free after a backup has been staged. */
-const SPARE_BYTES = 64 * 2 ** 20;
 const [STICKY, WRITABLE_BY_OTHERS] = [0o1000, 0o022];
 
 export interface StagingSource {
@@ -33,7 +33,7 @@ export async function chooseStagingDirectory(
 }
 
 export async function requireFreeSpace(directory: string, bytes: number): Promise<void> {
-  const missing = bytes + SPARE_BYTES - (await readDiskSpace(directory)).freeBytes;
+  const missing = bytes - spareBytesOf(await readDiskSpace(directory));
   if (missing > 0)
     throw new Error(`${directory} needs another ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
 }

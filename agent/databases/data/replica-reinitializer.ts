@@ -12,7 +12,7 @@ import {
 } from "#agent/databases/engines/engine-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import type { Generation } from "#shared/model/engine-status.ts";
+import type { EngineStatus, Generation } from "#shared/model/engine-status.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 import { primaryRoleOf } from "#shared/databases/ha/desired-replication-role.ts";
 import { retainedDataToRemove } from "#shared/databases/plans/old-data-retention.ts";
@@ -20,6 +20,9 @@ import { RetainedCopies, type CopyOnDisk } from "./retained-copies.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { ANOTHER_RESYNCS } from "#shared/databases/resync-turns.ts";
+import { reserveOf } from "#shared/instances/disk-space-reserve.ts";
+import { ResyncTurn } from "./resync-turn.ts";
 import { StagedBackup } from "./restore-staging.ts";
 import { canFollow } from "#shared/databases/data-formats.ts";
 import { describeUnreadable } from "#shared/databases/ha/step-sync-permission.ts";
@@ -37,8 +40,6 @@ export const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
 export const RESTORE_REASON = "a backup took its place";
 /** The obstacle to a resync while the primary is read-only or misses a status request. */
 export const PRIMARY_UNAVAILABLE = "the replica cannot resync until the primary accepts writes";
-/** Disk space to leave free: a fraction of the disk, up to a maximum. */
-const RESERVE = { part: 0.05, bytesMax: 1024 ** 3 };
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
@@ -55,6 +56,7 @@ interface Deps {
   readonly clearUpstream: () => Promise<void>;
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
+  readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
 }
 
 /** An explicit request to reinitialize a database, even if it could keep replicating. */
@@ -77,12 +79,15 @@ export class Reinitializer implements AsyncDisposable {
   readonly #setting: EngineSetting;
   readonly #copies: RetainedCopies;
   readonly staged: StagedBackup;
+  readonly turn: ResyncTurn;
   readonly #loop: Loop;
   #queue: Promise<unknown> = Promise.resolve();
   #isRunning = false;
   pendingRequest: ReinitializeRequest | null = null;
   isBusy = false;
   isRestarting = false;
+  /** Set while the process must not run. A resync or a restore ends that. */
+  isSuspended = false;
   /** Retained copies of the database's earlier data, oldest first. */
   copies: readonly CopyOnDisk[] = [];
 
@@ -91,6 +96,7 @@ export class Reinitializer implements AsyncDisposable {
     this.#setting = setting;
     this.#copies = new RetainedCopies(deps);
     this.staged = new StagedBackup(deps);
+    this.turn = new ResyncTurn(deps);
     this.#loop = new Loop(deps, () => this.#reconcile(), {
       onError: (err) => deps.log.error({ err }, "failed to reconcile a database's process"),
     });
@@ -132,8 +138,26 @@ export class Reinitializer implements AsyncDisposable {
     return this.#deps.run !== null;
   }
 
+  dataBytes(): Promise<number> {
+    return this.#copies.dataBytes();
+  }
+
   async isEmpty(): Promise<boolean> {
-    return (await this.#copies.dataBytes()) === 0;
+    return (await this.dataBytes()) === 0;
+  }
+
+  /** Stops the process until `resume`. */
+  suspend(): Promise<void> {
+    return this.#enqueue(async () => {
+      [this.isSuspended, this.#isRunning] = [true, false];
+      await this.#stop();
+    });
+  }
+
+  resume(): void {
+    if (!this.isSuspended) return;
+    this.isSuspended = false;
+    this.#loop.wake();
   }
 
   /** See `HostingOptions.retain`. */
@@ -227,10 +251,36 @@ export class Reinitializer implements AsyncDisposable {
     const source = primary === null ? null : await this.#deps.reportOf(primary);
     const obstacle = await this.#whyDataMustStay(primary, source, signal);
     if (obstacle !== null) return obstacle;
+    if (!(await this.#takeTurn(primary, source, signal))) return ANOTHER_RESYNCS;
     await this.#flush(signal, isDamaged || this.pendingRequest !== null);
     // All data will come from the primary, so adopt its generation: the backup restore its data descends from.
     await this.#restartEmpty(reason, source?.generation, signal);
     return null;
+  }
+
+  /** An operator's request waits for no other replica, and data that a restore has replaced is no copy of the database. */
+  async #takeTurn(
+    primary: string | null,
+    source: EngineReport | null,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { uuid } = this.#deps.localState.current;
+    if (this.#predates(source)) return true;
+    if (this.pendingRequest !== null) {
+      this.turn.begin();
+      return true;
+    }
+    const nodes = appliedSetOf(this.#deps.registry.state, uuid)?.nodes.map((node) => node.uuid) ?? [];
+    return this.turn.take(
+      uuid,
+      nodes.filter((node) => node !== uuid && node !== primary),
+      signal,
+    );
+  }
+
+  /** Whether the primary's data is from a later restore than this replica's. */
+  #predates(primary: EngineReport | null): boolean {
+    return (primary?.generation?.index ?? 0) > (this.#deps.localState.current.generation?.index ?? 0);
   }
 
   /** Returns why a replica's data must stay for now, or null if no node needs it and a sync source exists. */
@@ -264,7 +314,7 @@ export class Reinitializer implements AsyncDisposable {
     if (own !== null && !canFollow(engine, own, report))
       return describeUnreadable(engine, own, report, appliedSetOf(registry.state, uuid));
     // After a restore, even an empty primary is authoritative.
-    const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
+    const isRestored = this.#predates(report);
     if ((report.history ?? []).length === 0 && !isRestored && (own === null || own.history !== undefined))
       return "the replica is not resynced and keeps its data, because the primary is empty";
     return this.#checkResyncSpace(report.dataBytes ?? 0);
@@ -293,8 +343,7 @@ export class Reinitializer implements AsyncDisposable {
   /** Frees space by deleting old retained copies if that helps. Returns a message if space is still short. */
   async #checkSpace(bytes: number): Promise<string | null> {
     const { directory } = await this.#deps.data();
-    const { totalBytes } = await directory.diskSpace();
-    const neededBytes = bytes + Math.min(totalBytes * RESERVE.part, RESERVE.bytesMax);
+    const neededBytes = bytes + reserveOf(await directory.diskSpace());
     const missingBytes = async (): Promise<number> => neededBytes - (await directory.diskSpace()).freeBytes;
     await this.#pruneCopies(await missingBytes());
     if ((await missingBytes()) <= 0) return null;
@@ -362,7 +411,7 @@ export class Reinitializer implements AsyncDisposable {
     await this.#copies.finish();
     await this.#finishRestore();
     this.#deps.run?.();
-    this.#isRunning = true;
+    [this.#isRunning, this.isSuspended] = [true, false];
   }
 
   /** Removes a staged backup whose job ended before recording the restore in the registry. */
@@ -380,7 +429,7 @@ export class Reinitializer implements AsyncDisposable {
   #reconcile(): Promise<number> {
     return this.#enqueue(async () => {
       try {
-        if (!this.#isRunning) await this.#run();
+        if (!this.#isRunning && !this.isSuspended) await this.#run();
         await this.#dropStaged();
         await this.#pruneCopies(0);
         return CLEANUP_INTERVAL_MS;

@@ -1,5 +1,6 @@
 import type { EngineReport, Position } from "#shared/model/engine-status.ts";
 import type { DesiredEngineState } from "#shared/databases/desired-state.ts";
+import type { DiskControl } from "./disk-interface.ts";
 
 export type { EngineReport, Position, ReplicationLink } from "#shared/model/engine-status.ts";
 export type { Login, Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
@@ -31,6 +32,7 @@ export interface EngineDump extends Pick<EngineReport, "product"> {
 export interface Engine extends AsyncDisposable {
   /** Whether a replica can be promoted without calling `configure` first. */
   readonly promotesWithoutConfigure: boolean;
+  readonly disk?: DiskControl | undefined;
   report(): Promise<EngineReport>;
   /**
    * Applies the desired configuration and returns the names of the settings that changed.

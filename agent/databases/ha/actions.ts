@@ -14,6 +14,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import type { DiskLimits } from "#shared/databases/desired-state.ts";
 import {
   primaryRoleOf,
   switchoverCommand,
@@ -45,6 +46,7 @@ export interface ActionDeps {
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
   readonly portProbes: Pick<PortProbeRpc, "reachedFrom">;
   readonly failsafe: Pick<FailsafeDelegate, "set" | "flush" | "heldUntilMs">;
+  readonly diskLimits?: () => DiskLimits | undefined;
   readonly reinitializer: Pick<
     Reinitializer,
     "pendingRequest" | "reinitialize" | "restore" | "restart" | "isEmpty"
@@ -195,7 +197,10 @@ export class DatabaseActions implements Executors {
         ...(sync !== "granted" && { sync }),
       };
       const changed = await engine
-        .configure({ ...desired, replicaSet }, older === null ? undefined : this.#process.signal)
+        .configure(
+          { ...desired, replicaSet, ...this.#deps.diskLimits?.() },
+          older === null ? undefined : this.#process.signal,
+        )
         .catch(async (error: unknown) => {
           if (error instanceof RestartRequired) await reinitializer.restart();
           throw error;

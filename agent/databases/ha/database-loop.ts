@@ -149,6 +149,7 @@ export class DatabaseLoop implements AsyncDisposable {
       hasGrantedFailsafeLease: deps.hasGrantedFailsafeLease(),
       resyncRequest: reinitializer.pendingRequest?.reason ?? null,
       startDamage: deps.exitReason?.damage ?? null,
+      diskLimits: deps.diskLimits?.(),
       events: this.#events.splice(0),
     };
   }

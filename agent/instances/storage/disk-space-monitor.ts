@@ -36,7 +36,7 @@ interface Deps {
   readonly log: Log;
   readonly registry: Pick<Registry, "state">;
   readonly drivers: Drivers;
-  readonly storage: Pick<InstanceStorage, "local" | "directoryOf" | "allocatedDiskBytes">;
+  readonly storage: Pick<InstanceStorage, "local" | "directoryOf">;
   /** Returns the UUIDs of the running instances. */
   readonly running: () => readonly string[];
 }
@@ -52,6 +52,8 @@ export class DiskSpaceMonitor implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #path: string;
   #lastUsage: (DiskUsageSample & { readonly atMs: number }) | null = null;
+  /** The least that each running instance has used since the disk became low on space. */
+  #base: ReadonlyMap<string, number> = new Map();
   readonly #loop: Loop;
   #hasFailed = false;
 
@@ -92,7 +94,7 @@ export class DiskSpaceMonitor implements AsyncDisposable {
     if (running.length === 0) return IDLE_MS;
     const disk = await readDiskSpace(this.#path);
     if (!isLowOnSpace(disk)) {
-      this.#lastUsage = null;
+      [this.#lastUsage, this.#base] = [null, new Map()];
       return nextCheckDelayMs(disk);
     }
     const inUse = entriesBeingRestored(this.#deps.registry.state);
@@ -106,8 +108,11 @@ export class DiskSpaceMonitor implements AsyncDisposable {
     const space = await readDiskSpace(this.#path);
     const now = { ...space, usedByInstance: new Map(taken), atMs: clock.monotonicMs() };
     this.#lastUsage = now;
+    this.#base = new Map(
+      taken.map(([uuid, bytes]) => [uuid, Math.min(bytes, this.#base.get(uuid) ?? bytes)]),
+    );
     if (before === null || now.freeBytes >= reserveOf(now)) return nextCheckDelayMs(now);
-    const culprit = instanceFillingDisk(before, now);
+    const culprit = instanceFillingDisk(this.#base, before, now);
     if (culprit === null)
       return Math.max(nextCheckDelayMs(now), (now.atMs - startedMs) / MEASURE_TIME_FRACTION);
     const reserveMib = Math.round(reserveOf(now) / MIB);
@@ -129,15 +134,14 @@ export class DiskSpaceMonitor implements AsyncDisposable {
   }
 
   /**
-   * Measures an instance's usage excluding its disks, which may grow to their allotted size. Returns no entry on
+   * Measures an instance's usage. That includes its disks, which take their space only as they fill. Returns no entry on
    * failure, so that other instances are still measured.
    */
   async #measure(instance: Instance): Promise<readonly (readonly [string, number])[]> {
     const { storage, drivers } = this.#deps;
     const { uuid, kind } = instance;
     try {
-      const bytes = await drivers[kind].diskUsageBytes(uuid, storage.directoryOf(instance));
-      return [[uuid, bytes - (await storage.allocatedDiskBytes(instance))]];
+      return [[uuid, await drivers[kind].diskUsageBytes(uuid, storage.directoryOf(instance))]];
     } catch (error) {
       this.#warnOnce(error);
       return [];

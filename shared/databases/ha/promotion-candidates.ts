@@ -120,7 +120,7 @@ type RankedSet = Pick<SetView, "replicas" | "configuredPrimary">;
 
 /**
  * Orders candidates with equal data, the best first: one that is sound, that would accept writes, whose data the others can load, on a
- * host in service, not the outgoing primary, of the lowest `replica-priority`, in the outgoing primary's zone, named by
+ * host in service, not the outgoing primary, of the lowest `replica-priority`, with disk space, in the outgoing primary's zone, named by
  * the configuration.
  */
 export function rank<C extends Candidate>(
@@ -138,6 +138,7 @@ export function rank<C extends Candidate>(
       one.inService,
       one.node !== outgoing,
       -one.priority,
+      one.report?.lowDiskBytes === undefined,
       one.zone === zone,
       one.node === set.configuredPrimary,
     ].map(Number);

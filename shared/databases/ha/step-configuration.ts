@@ -1,4 +1,5 @@
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
+import { ANOTHER_RESYNCS } from "#shared/databases/resync-turns.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
@@ -8,7 +9,7 @@ import { holdsData } from "./replica-set-view.ts";
 import { hasStoppedConfirming, mustStopConfirming, predatesElection } from "./step-confirmations.ts";
 import { damageOf } from "./step-damage.ts";
 import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
-import { BACKOFF_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
+import { BACKOFF_MS, LAG_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
 import { isLoading } from "./readiness.ts";
 import { syncPermissionOf } from "./step-sync-permission.ts";
 import { ENGINE_LOGIC } from "#shared/databases/engines/engine-logic.ts";
@@ -41,6 +42,7 @@ export function configure(now: Step): void {
     writer?.term,
     readiness?.quorum,
     local.promoted?.term,
+    JSON.stringify(now.diskLimits),
   ].join();
   if (`${inputs}${now.resyncRequest}` !== config.inputs) {
     config.inputs = `${inputs}${now.resyncRequest}`;
@@ -97,7 +99,8 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
     const isBlocked = event.value !== null && !event.isRequested;
     config.divergence = isBlocked ? { reason: event.reason, isNew: false } : null;
     if (isBlocked) config.error = `${event.reason}; ${event.value}`;
-    dueIn(isBlocked ? BACKOFF_MS : 0);
+    const waitMs = event.value === ANOTHER_RESYNCS ? LAG_MS : BACKOFF_MS;
+    dueIn(isBlocked ? waitMs : 0);
   } else if (event.type === "stopConfirming") config.confirmsFrom = event.term;
   else if (event.type === "load") {
     config.error = event.value ?? event.status;

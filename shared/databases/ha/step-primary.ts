@@ -1,3 +1,4 @@
+import { mayGainRoom } from "#shared/databases/disk-pressure.ts";
 import type { Position } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
@@ -210,9 +211,10 @@ function serve(now: Step, held: Held, tenure: Tenure): void {
   // replica holds the same data, and would refuse writes too.
   if (own.refuses === undefined) tenure.refusesSinceMs = null;
   else {
-    tenure.error = `the primary ${own.storage === undefined ? "refuses" : "is about to refuse"} writes: ${own.refuses}`;
+    tenure.error = `the primary ${own.storage === undefined || own.onlyDeletes === true ? "refuses" : "is about to refuse"} writes: ${own.refuses}`;
     const isLasting = nowMs - (tenure.refusesSinceMs ??= nowMs) >= WRITE_ERROR_MS;
-    const mayHelp = held.hasOthers && own.isMemoryFull !== true;
+    const others = Object.values(state.peers).map(({ report }) => report);
+    const mayHelp = held.hasOthers && own.isMemoryFull !== true && mayGainRoom(own, others);
     if (isLasting && mayHelp && start({ type: "handOver", reason: tenure.error }))
       tenure.refusesSinceMs = nowMs;
   }

@@ -4,7 +4,7 @@ import type { EngineReport, Generation, Position } from "#shared/model/engine-st
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Assignment, Held, PrimaryRole, SetTerm } from "./desired-replication-role.ts";
-import type { SyncPermission } from "#shared/databases/desired-state.ts";
+import type { DiskLimits, SyncPermission } from "#shared/databases/desired-state.ts";
 
 export type Phase =
   | "unassigned"
@@ -42,6 +42,7 @@ export interface Observation {
   readonly resyncRequest: string | null;
   /** What is damaged in the files of a database that keeps failing to start. */
   readonly startDamage: string | null;
+  readonly diskLimits?: DiskLimits | undefined;
   /** What has happened since the last step. */
   readonly events: readonly Event[];
 }

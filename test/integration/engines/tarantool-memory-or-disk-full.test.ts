@@ -5,6 +5,8 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
+import { RetainedCopies } from "#agent/databases/data/retained-copies.ts";
+import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
 import { TarantoolHarness, type TestTarantool } from "./tarantool-fixture.ts";
 import { untilReplicated, memberSpec, LONG_MS } from "./tarantool-replica-set-helpers.ts";
 
@@ -121,4 +123,36 @@ test("a primary reports a full disk, can be switched over, and replicates once s
   await untilReplicated(a, "fourth", "yes");
   expect(await refusal(a)).toBeUndefined();
   return undefined;
+});
+
+test("logs are reclaimed, except those of a connected replica, and one that was away needs a resync", async () => {
+  const [a, b, c] = [await harness.start(), await harness.start(), await harness.start()];
+  const set = [a, b, c] as const;
+  for (const each of set) await each.engine.configure(memberSpec(each, set));
+  await a.engine.promote({ after: null, timeoutMs: LONG_MS });
+  await a.write("first", "yes");
+  for (const each of [b, c]) await untilReplicated(each, "first", "yes");
+  await c.kill();
+  for (let n = 0; n < 100; n += 1) await a.write("second", randomBytes(60_000).toString("hex"));
+  const bytes = () => new RetainedCopies({ data: () => tarantoolFiles(a.process.directory) }).dataBytes();
+  expect(await bytes()).toBeGreaterThan(5 * MIB);
+  await vi.waitFor(
+    async () => {
+      await a.engine.disk.reclaim(100 * MIB);
+      expect(await bytes()).toBeLessThan(MIB);
+    },
+    { timeout: LONG_MS, interval: 200 },
+  );
+  await a.write("third", "yes");
+  await untilReplicated(b, "third", "yes");
+  await c.restart();
+  await vi.waitFor(
+    () => expect(c.engine.configure(memberSpec(c, set))).rejects.toThrow("no longer has the changes"),
+    {
+      timeout: LONG_MS,
+    },
+  );
+  await a.restart();
+  await a.engine.configure(memberSpec(a, set));
+  expect(await a.read("third")).toBe("yes");
 });

@@ -127,6 +127,7 @@ export class Agent extends AgentProcess {
         openLogins: inClearText,
         willRestart: async () => this.willRestart,
         busyTimeoutMs: () => 30_000,
+        isDiskless: true,
         installedVersion: async () => null,
         reportOf: (uuid) => peers.reportOf(uuid),
         statusOf: (uuid) => peers.statusOf(uuid),

@@ -31,6 +31,14 @@ interface Applied {
 /** A trial without data runs `initdb`. */
 const TRIAL_MS_MAX = 60_000;
 
+/** Any session can override the read-only default. If the database goes on growing that way, only `admin` logins get in. */
+export function admittedBy(desired: DesiredEngineState): DesiredEngineState {
+  const { diskLimit, user, logins = [] } = desired;
+  if (diskLimit !== "overrun") return desired;
+  const admins = logins.filter(({ role }) => role === "admin");
+  return { ...desired, user: user && { ...user, name: "muster:nobody" }, logins: admins };
+}
+
 /** A replica's configuration files, and a primary's logins and database. */
 export class Configuration {
   /** What the server's configuration files were last written for. */
@@ -84,11 +92,14 @@ export class Configuration {
       upstream:
         upstream &&
         connectionStringOf(splitAddress(upstream.address), desired, { uuid: name, kind: "server" }),
-      options: await this.checkedOptions(desired.cfg),
+      options: {
+        ...(await this.checkedOptions(desired.cfg)),
+        ...(desired.diskLimit !== undefined && { default_transaction_read_only: "on" }),
+      },
     });
     const files = {
       ...(await this.#replica.control.tlsFiles(desired)),
-      [ACCESS_FILE]: accessRulesOf(desired),
+      [ACCESS_FILE]: accessRulesOf(admittedBy(desired)),
       [PASSWORD_FILE]: passwordFileOf(desired.replUser),
     };
     const { changed = [] } = await this.#replica.guard(

@@ -1,3 +1,4 @@
+import type { DiskControl } from "#agent/databases/engines/disk-interface.ts";
 import type { DesiredEngineState, Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { WalExtent } from "#shared/databases/engines/postgres/rejoin.ts";
 import type { GuardReply, GuardRequest, GuardState } from "./guard/messages.ts";
@@ -43,7 +44,7 @@ export type PeerStatus = { readonly major: number } & (
 );
 
 /** Holds the WAL that others need, in the background. */
-interface WalKeeper {
+interface WalReconciler {
   readonly warning: string | null;
   observe(desired: DesiredEngineState | undefined, guard: GuardState, server: ServerStatus | null): void;
 }
@@ -51,7 +52,8 @@ interface WalKeeper {
 /** The driver's access to one replica. Every call has a deadline, and rejects with `EngineUnreachable` after it. */
 export interface PostgresControl extends AsyncDisposable {
   /** Absent if the server keeps only a fixed amount of WAL. */
-  readonly walRetention?: WalKeeper;
+  readonly walRetention?: WalReconciler;
+  readonly disk?: DiskControl;
   guard(request: GuardRequest, timeoutMs?: number): Promise<GuardReply>;
   /** Writes the lease file. See ../lease-file.ts. */
   storeLease(lease: Lease): Promise<void>;

@@ -11,7 +11,7 @@ import {
 import type { Clock } from "#agent/ports/clock.ts";
 import { ENGINE_CALL_MS, ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { checkLogins } from "./catalog.ts";
-import { Configuration } from "./configuration.ts";
+import { admittedBy, Configuration } from "./configuration.ts";
 import type { PostgresControl } from "./control.ts";
 import { DataSetup } from "./data-setup.ts";
 import { Following } from "./following.ts";
@@ -35,6 +35,7 @@ interface Options {
 /** Driver for a PostgreSQL that runs under its guard. The server always starts as a standby. */
 export class PostgresEngine implements Engine {
   readonly promotesWithoutConfigure = false;
+  readonly disk: Engine["disk"];
   readonly #replica: Replica;
   readonly #configuration: Configuration;
   readonly #data: DataSetup;
@@ -48,6 +49,7 @@ export class PostgresEngine implements Engine {
   constructor(deps: Deps, { waitMs = ENGINE_RESPONSE_MS_MAX, ...options }: Options) {
     const replica = new Replica(deps, options);
     const configuration = new Configuration(replica);
+    this.disk = deps.control.disk;
     this.#replica = replica;
     this.#configuration = configuration;
     this.#data = new DataSetup({ replica, configuration }, { waitMs });
@@ -165,7 +167,7 @@ export class PostgresEngine implements Engine {
     const changed = [...(await this.#writeConfiguration(desired, upstream))];
     if (!snapshot.guard.hasData || snapshot.guard.task !== null) await this.#data.create(desired, primary);
     snapshot = await (primary === null ? this.#data.start() : this.#following.start(desired, primary));
-    await this.#replica.control.endForbiddenSessions(desired);
+    await this.#replica.control.endForbiddenSessions(admittedBy(desired));
     if (primary !== null && (await this.#following.rejoin(desired, primary))) changed.push("rewind");
     if (set === null && snapshot.guard.primary === null) {
       await this.#promotion.promote({ after: null, timeoutMs: ENGINE_CALL_MS });

@@ -14,6 +14,7 @@ import { applyCatalog, endForbiddenSessions } from "./catalog.ts";
 import type { PeerStatus, PostgresControl, ServerStatus } from "./control.ts";
 import { DamageRecord } from "./damage-record.ts";
 import { recentCollationOf } from "./describe-installations.ts";
+import { diskControlOf } from "./disk-control.ts";
 import { callGuard } from "./guard-client.ts";
 import type { GuardReply, GuardRequest } from "./guard/messages.ts";
 import { statusOfClosed } from "./closed-status.ts";
@@ -38,6 +39,7 @@ interface Deps {
 export class LocalControl implements PostgresControl {
   readonly walRetention: WalRetention;
   readonly damage: DamageRecord;
+  readonly disk = diskControlOf(this);
   readonly #deps: Deps;
   readonly #workDir: string;
   readonly #port: number;

@@ -73,7 +73,7 @@ interface View {
 
 /** Keeps one server's replication slots, and their limit, up to date. See shared/databases/engines/postgres/wal-retention.ts. */
 export class WalRetention {
-  /** What the archive needs while this server is the primary. Undefined until the archive has said. */
+  /** What the archive needs while this server is the primary. Undefined until the archive has reported it. */
   archive: LogNeed | undefined;
   /** Why the last round failed. */
   warning: string | null = null;

@@ -22,6 +22,11 @@ const STATISTICS_RULES = [
 ];
 /** The ACL rule that denies writes. Redis enforces it inside scripts and transactions too. */
 const NO_WRITES = "-@write";
+/** What is left of `@write` while the disk is nearly full. */
+const DELETE_RULES = [
+  "del unlink flushall flushdb expire expireat pexpire pexpireat hdel lpop rpop blpop brpop lrem ltrim spop srem",
+  "xack xdel xtrim zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore",
+].flatMap((names) => names.split(" ").map((name) => `+${name}`));
 /** No role may change options, users or replication, which the agent owns. Only `admin` reads the replication password. */
 const ROLE_RULES: Readonly<Record<LoginRole, readonly string[]>> = {
   admin: [
@@ -63,7 +68,14 @@ export function refusesDirectWrites(replicaSet: DesiredEngineState["replicaSet"]
 
 /** Returns the desired ACL users; `ownUser` is the agent's. Throws `CfgRefused` for invalid logins. */
 export function usersOf(
-  { user, replUser, logins = [], previousPasswords = [], replicaSet }: Omit<DesiredEngineState, "cfg">,
+  {
+    user,
+    replUser,
+    logins = [],
+    previousPasswords = [],
+    replicaSet,
+    diskLimit,
+  }: Omit<DesiredEngineState, "cfg">,
   ownUser = DEFAULT_USER,
 ): readonly AclUser[] {
   for (const [option, login] of Object.entries({ user, replUser })) {
@@ -95,7 +107,8 @@ export function usersOf(
   if (user === null) return replication;
   const { writesViaPort = false, hasReadPort = false } = replicaSet ?? {};
   const withVariants = ({ role, ...login }: RoleLogin, ...more: readonly string[]): AclUser[] => {
-    const rules = ROLE_RULES[role];
+    const isLimited = diskLimit !== undefined && (role === "admin" || role === "read-write");
+    const rules = [...ROLE_RULES[role], ...(isLimited ? [NO_WRITES, ...DELETE_RULES] : [])];
     // The proxy ports' Redis users come first: a proxy that can log in as the application needs them up to date.
     return [
       ...(writesViaPort ? [aclUser(login, rules, portUser(login.name, "safe"))] : []),

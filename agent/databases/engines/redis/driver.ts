@@ -80,6 +80,7 @@ import { DATABASES_OPTION } from "#shared/databases/engines/redis/start-options.
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 import { withSizedDefaults } from "./sized-defaults.ts";
 import { SyncMonitor } from "./sync-monitor.ts";
+import { reclaimDisk } from "./reclaim-disk.ts";
 import { followerOptions, SourceLink } from "./source-link.ts";
 import { closeSyncGate, isSyncGateClosed, withSyncPermission } from "./sync-gate.ts";
 import type { ReportOf } from "#shared/model/engine-status.ts";
@@ -131,6 +132,7 @@ interface RedisEngineOptions {
  */
 export class RedisEngine implements Engine {
   readonly promotesWithoutConfigure = true;
+  readonly disk = { reclaim: (bytesMax: number) => this.#call(({ redis }) => reclaimDisk(redis, bytesMax)) };
   readonly #clock: Clock;
   readonly #uuid: string;
   readonly #localState: RedisStateFile;

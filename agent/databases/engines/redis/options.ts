@@ -59,7 +59,10 @@ export function optionsOf(cfg: Readonly<Record<string, unknown>>): Options {
 }
 
 /** Returns a database's options. Those required by its login, durability mode and TLS override the operator's. */
-export function optionsFor({ cfg, user, replicaSet }: DesiredEngineState, defaults: Options): Options {
+export function optionsFor(
+  { cfg, user, replicaSet, pausesCompaction }: DesiredEngineState,
+  defaults: Options,
+): Options {
   const isSafe = replicaSet?.promise === "safe";
   const isOverridden = (name: string): boolean =>
     replicaSet?.tls !== undefined && CLUSTER_TLS_OPTION.test(name);
@@ -71,6 +74,7 @@ export function optionsFor({ cfg, user, replicaSet }: DesiredEngineState, defaul
       replicaSet.quorum !== 1 && { [REPLICAS_NEEDED]: "1", [REPLICA_LAG]: "2" }),
     ...Object.fromEntries(Object.entries(optionsOf(cfg)).filter(([name]) => !isOverridden(name))),
     ...(isSafe && DURABLE_REDIS_OPTIONS),
+    ...(pausesCompaction && { "auto-aof-rewrite-percentage": "0" }),
     // In protected mode, a Redis whose default user has no password accepts connections from its own host only.
     ...(isOpen(user) && { "protected-mode": "no" }),
   };

@@ -159,6 +159,10 @@ export class RedisCommands {
     return this.#send(["BGSAVE"]).then(() => true, falseIfRefused);
   }
 
+  async rewriteAof(): Promise<void> {
+    await this.#send(["BGREWRITEAOF"]);
+  }
+
   /** Closes all connections except replication links and the current connection. */
   async disconnectClients(): Promise<void> {
     await this.#sendAll(DISCONNECT_CLIENTS);

@@ -214,7 +214,10 @@ function targetOf(self: TarantoolInstance, desired: DesiredEngineState): Target 
       ? optionsThatVoidSafe("tarantool", desired.cfg, majorityOf(replicaSet.peers.length + 1))
       : [];
   const cfg = Object.fromEntries(Object.entries(desired.cfg).filter(([name]) => !ignored.includes(name)));
-  const options = checkOptions(cfg, self.hostMemoryBytes);
+  const options = checkOptions(
+    { ...cfg, ...(desired.pausesCompaction && { checkpoint_interval: 0 }) },
+    self.hostMemoryBytes,
+  );
   const logins = desiredLogins(desired);
   if (replicaSet === null) return { options, logins, sources: [], isMaster: false };
   const others = othersOf(self, replicaSet);

@@ -47,6 +47,11 @@ interface Options extends Omit<TarantoolInstance, "version"> {
 /** Driver for a Tarantool that was started with `INIT_FILE`. */
 export class TarantoolEngine implements Engine, ShardingDriver {
   readonly promotesWithoutConfigure = false;
+  readonly disk = {
+    reclaim: async (bytesMax: number): Promise<void> => {
+      await this.#execute("reclaim", { bytes_max: bytesMax });
+    },
+  };
   readonly #options: Options;
   readonly #channel: ControlChannel;
   #queue: Promise<unknown> = Promise.resolve();
@@ -180,6 +185,9 @@ export class TarantoolEngine implements Engine, ShardingDriver {
       state = await this.#inspect();
     }
     if (!isRunning(state)) throw new EngineUnreachable(`Tarantool is not ready yet: ${state.status}`);
+    const onlyDeletes = desired.diskLimit !== undefined;
+    if (onlyDeletes !== (state.only_deletes === true))
+      await this.#execute("limit", { only_deletes: onlyDeletes });
     const { change, names } = planChange(self, state, desired);
     if (change.is_safe !== this.#syncsNewFiles && this.#options.isSupervised === true) {
       await this.#channel.syncNewFiles(change.is_safe);

@@ -50,6 +50,8 @@ const RunningState = Type.Object({
   position: Vclock,
   /** The data's epoch, which increases with each primary whose writes it contains. */
   turn: Type.Integer({ minimum: 0 }),
+  /** Clients can only read and delete. */
+  only_deletes: Type.Optional(Type.Literal(true)),
   /** The database has received no changes since it loaded its data from disk. */
   is_as_loaded: Type.Optional(Type.Literal(true)),
   /** The database cannot accept writes until another node takes over its synchronous queue. */

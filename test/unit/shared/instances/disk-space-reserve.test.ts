@@ -31,6 +31,7 @@ test.each([
   ["none if other files fill the disk", usage(5, { a: 1 }), usage(1, { a: 1.5 }), null],
   ["none if usage stops growing", usage(1, { a: 1 }), usage(1, { a: 1 }), null],
   ["not a new one with existing data", usage(5, { a: 1 }), usage(1.5, { a: 1, b: 40 }), null],
+  ["not one that grows a little beside a full database", usage(1.5, { a: 1 }), usage(1.4, { a: 1.1 }), null],
 ])("the instance to stop is %s", (_, before, now, filler) => {
-  expect(instanceFillingDisk(before, now)).toBe(filler);
+  expect(instanceFillingDisk(before.usedByInstance, before, now)).toBe(filler);
 });

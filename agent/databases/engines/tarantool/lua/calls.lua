@@ -5,6 +5,7 @@ local digest = require('digest')
 local json = require('json')
 local clients = import('clients')
 local configuration = import('configuration')
+local disk_limit = import('disk-limit')
 local dumps = import('dumps')
 local encoding = import('encoding')
 local lease = import('lease')
@@ -52,6 +53,8 @@ local OPERATIONS = {
     dump = if_loaded(dumps.take),
     release_dump = dumps.release,
     write_out = dumps.flush,
+    limit = if_loaded(disk_limit.set),
+    reclaim = if_loaded(disk_limit.reclaim),
     complete_upgrade = if_loaded(upgrade_schema),
     shard = one_at_a_time(sharding.apply),
 }

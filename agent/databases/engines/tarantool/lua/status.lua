@@ -5,6 +5,7 @@ local fio = require('fio')
 local tarantool = require('tarantool')
 local barrier = import('barrier')
 local clients = import('clients')
+local disk_limit = import('disk-limit')
 local durability = import('durability')
 local encoding = import('encoding')
 local epochs = import('epochs')
@@ -76,6 +77,7 @@ local function read()
     result.is_as_loaded = node.is_as_loaded() or nil
     result.is_stuck = queue.is_stuck() or nil
     result.full = free_space.what_is_full()
+    result.only_deletes = disk_limit.maintain() or nil
     result.is_safe = state.is_safe == true
     result.keeps_promise = durability.is_safe_applied()
     result.is_short = result.keeps_promise and not info.ro and not durability.has_quorum()

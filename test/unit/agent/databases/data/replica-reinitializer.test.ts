@@ -12,6 +12,7 @@ import type { LocalState } from "#agent/databases/local-state.ts";
 import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { FakeEngine, FakeEngines, type FakeInstance } from "#test/support/fakes/fake-database-engine.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
@@ -24,6 +25,7 @@ let registry: LocalRegistry;
 let instance: FakeInstance;
 let localState: LocalState;
 let primary: Partial<EngineReport> | null;
+let third: Partial<EngineStatus> | null;
 /** Engine and supervisor calls, in order. */
 let events: string[];
 /** Number of times the engine reports that it is still flushing. */
@@ -77,6 +79,7 @@ function build(managed = true): Reinitializer {
         ...(whyNotReplaceable !== null && { whyNotReplaceable }),
       }),
       clearUpstream: async () => {},
+      statusOf: async () => third as EngineStatus | null,
       reportOf: async () => primary as EngineReport | null,
     },
     { ...setting, listen: { address: "127.0.0.1", port: 1 }, managed },
@@ -100,6 +103,7 @@ beforeEach(async () => {
     consented: null,
   };
   primary = HEALTHY_PRIMARY;
+  third = null;
   events = [];
   pendingFlushes = 0;
   failsToStop = false;
@@ -144,6 +148,7 @@ test.each<[what: string, set: () => unknown, reason: string]>([
     () => (primary = { ...HEALTHY_PRIMARY, history: [] }),
     "the primary is empty",
   ],
+  ["another replica resyncs", () => (third = { resync: "running" }), "until another replica has finished"],
   ["there is no quorum", () => (registry.quorum = false), "no quorum"],
   ["the node has become primary", () => grant("b"), "this replica is the primary"],
   ["the disk is too full", () => (primary = { ...HEALTHY_PRIMARY, dataBytes: 1e18 }), "free up space"],

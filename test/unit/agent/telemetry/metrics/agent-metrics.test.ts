@@ -217,7 +217,7 @@ describe("agent metrics", () => {
   });
 
   test("keep the released `call` label of every driver method", async () => {
-    type Method = Exclude<keyof Engine | keyof Driver, symbol | "kind" | "promotesWithoutConfigure">;
+    type Method = Exclude<keyof Engine | keyof Driver, symbol | "kind" | "disk" | "promotesWithoutConfigure">;
     const labels: Record<Method, string> = {
       appendOutput: "appendOutput",
       clearState: "forget",
