@@ -50,6 +50,7 @@ import type { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
 import { TaskController } from "#agent/controllers/tasks.ts";
+import { DatabaseDefaultsController } from "#agent/controllers/database-defaults.ts";
 import { DataWaitController } from "#agent/controllers/data-waits.ts";
 import type { EngineInstallations } from "#shared/model/engine-installations.ts";
 
@@ -152,6 +153,10 @@ export function buildMemberComponents(
             controller(
               "masters",
               (registry) => new PrimaryController({ registry, membership, reports: engines, log }),
+            ),
+            controller(
+              "database_defaults",
+              (registry) => new DatabaseDefaultsController({ registry, membership, reports: engines, log }),
             ),
           ]),
       ...(keys === undefined

@@ -129,7 +129,7 @@ const UploadedDump = Type.String({ ...Sha256, description: UPLOADED });
 export const NewDatabase = Type.Object({
   name: Type.String({ pattern: SET_NAME }),
   engine: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
-  /** Defaults to 3, or the number of hosts if smaller. */
+  /** Defaults to 3. In a smaller cluster, the database starts with one replica per host, and grows later. */
   replicas: Type.Optional(ReplicaCount),
   /** Memory for the new database's data, in MiB. */
   memory_mb: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 32 })),

@@ -94,7 +94,8 @@ const DatabaseSpec = fields({
     description: "Including the primary. Default: 3 for a new database, else unchanged.",
   }),
   durability: Type.Enum(["fast", "safe"], {
-    description: "Default: safe for a new PostgreSQL, fast for another new database, else unchanged.",
+    description:
+      "Default: safe for a new database, fast for a new cache that evicts any key, else unchanged.",
   }),
   memory: Size,
   disk: Size,

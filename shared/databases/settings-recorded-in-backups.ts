@@ -1,6 +1,6 @@
 import { isSecret } from "#shared/lib/mask-secrets.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
-import type { BackupSettings } from "#shared/model/database-backups.ts";
+import type { BackupSettings, DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -33,7 +33,9 @@ export function settingsOf(
   return {
     name: set.name ?? null,
     promise: set.promise ?? "fast",
+    ...(set.promise === "fast" && { isFastByChoice: true }),
     copies: set.nodes.length,
+    ...(set.growsTo !== undefined && { growsTo: set.growsTo }),
     memory: parseMemorySize(cfg[limit ?? ""]) || null,
     port: set.port ?? null,
     ...(set.isPortPrivate && { isPortPrivate: true }),
@@ -42,6 +44,14 @@ export function settingsOf(
     options: Object.fromEntries(names.filter(isPortable).map((name) => [name, cfg[name] ?? null])),
     omitted: names.filter((name) => !isPortable(name)),
   };
+}
+
+/** Returns the durability that a backup passes on to a new database, unless that gets the default. */
+export function durabilityKeptBy({ engine, settings }: Pick<DatabaseBackup, "engine" | "settings">) {
+  // PostgreSQL, the engine with storage fields, has always been `safe` by default.
+  const isDefault =
+    settings?.promise === "fast" && !settings.isFastByChoice && !ENGINES[engine].hasStorageFields;
+  return isDefault ? undefined : settings?.promise;
 }
 
 /** Lines for the job log on how a restored database differs from the one that was backed up. */

@@ -40,7 +40,7 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
   ];
 }
 
-/** Reports replicas that protect less than they seem to. Failover turned off is a plain choice; for one replica, see single-replicas.ts. */
+/** Reports replicas that protect less than they seem to. Failover turned off is a plain choice; for one replica, see database-defaults.ts. */
 function failoverIssues(
   { registry, consensus }: IssueContext,
   { set, name, cliName, replicas }: SetInfo,

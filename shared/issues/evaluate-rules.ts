@@ -13,7 +13,7 @@ import { outdatedWorkloadIssues } from "./outdated-workloads.ts";
 import { portAdmissionIssues } from "./port-admission.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
-import { singleReplicaIssues } from "./single-replicas.ts";
+import { databaseDefaultIssues } from "./database-defaults.ts";
 import { siteCertificateIssues } from "./site-certificates.ts";
 import { unboundedDataIssues } from "./unbounded-data.ts";
 import { uncoveredDataIssues } from "./uncovered-data.ts";
@@ -35,7 +35,7 @@ const RULES = [
   heldWorkloadIssues,
   databaseIssues,
   databaseHostIssues,
-  singleReplicaIssues,
+  databaseDefaultIssues,
   sharedNameIssues,
   stagedTopologyIssues,
   shardingIssues,

@@ -12,7 +12,11 @@ const Limit = Nullable(Type.Number());
 const BackupSettings = Type.Object({
   name: Nullable(Text),
   promise: Type.Enum(["fast", "safe"]),
+  /** Set if the registry stored `fast` as a choice. Never set before 0.7.0. */
+  isFastByChoice: Type.Optional(Type.Literal(true)),
   copies: Type.Integer({ minimum: 1 }),
+  /** See `growsTo` of `ReplicaSet`. */
+  growsTo: Type.Optional(Type.Integer({ minimum: 1 })),
   /** The backed-up database's memory limit, in bytes. */
   memory: Limit,
   port: Limit,

@@ -7,6 +7,10 @@ export const DURABLE_REDIS_OPTIONS: Readonly<Record<string, string>> = {
   "no-appendfsync-on-rewrite": "no",
 };
 
+/** Why a Redis with the operator's TLS files cannot be `safe`. */
+export const NOT_SAFE_WITH_OWN_TLS =
+  "muster cannot confirm that writes are replicated when Redis uses your own TLS files; send WAIT from the application instead";
+
 /** Returns whether an option, with name and value in lower case, breaks `safe` durability. */
 type Rule = (name: string, value: string, majority: number) => boolean;
 
@@ -37,6 +41,18 @@ export function optionsThatVoidSafe(
     .filter(([, value]) => value !== null && value !== "")
     .filter(([name, value]) => VOIDS_SAFE[engine](name.toLowerCase(), textOf(value), majority))
     .map(([name]) => name);
+}
+
+/** Whether options make a database a cache that may evict any key. Only Redis has that option. */
+export function evictsAnyKey(options: Readonly<Record<string, unknown>>): boolean {
+  return Object.entries(options).some(
+    ([name, value]) => name.toLowerCase() === "maxmemory-policy" && textOf(value).startsWith("allkeys-"),
+  );
+}
+
+/** Returns the durability of a database for which none is named. A cache keeps no write for certain anyway. */
+export function defaultDurabilityOf(options: Readonly<Record<string, unknown>>): "fast" | "safe" {
+  return evictsAnyKey(options) ? "fast" : "safe";
 }
 
 function textOf(value: unknown): string {

@@ -48,7 +48,6 @@ interface EngineKindTraits {
   readonly memory: { readonly option: string; readonly defaultBytes: number | null };
   /** Whether the data lives on disk rather than in memory, and a database has the fields of storage-fields.ts. */
   readonly hasStorageFields: boolean;
-  readonly defaultDurability: "fast" | "safe";
   /** Names that no login can have, and so no new database, whose login takes its name. */
   readonly reservedNames: RegExp | null;
   /** The port at which clients expect the engine. */
@@ -105,7 +104,6 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     storesSetUuid: true,
     memory: { option: "memtx_memory", defaultBytes: 256 * 2 ** 20 },
     hasStorageFields: false,
-    defaultDurability: "fast",
     reservedNames: null,
     usualPort: 3301,
     package: "tarantool",
@@ -136,7 +134,6 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     storesSetUuid: false,
     memory: { option: "maxmemory", defaultBytes: null },
     hasStorageFields: false,
-    defaultDurability: "fast",
     reservedNames: null,
     usualPort: 6379,
     package: "redis-server",
@@ -167,7 +164,6 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits & ProtocolTra
     storesSetUuid: false,
     memory: { option: POSTGRES_OPTIONS.memory, defaultBytes: POSTGRES_MEMORY_BYTES },
     hasStorageFields: true,
-    defaultDurability: "safe",
     reservedNames: /^(?:pg_|(?:public|none|postgres|template[01]|walsender|replicator)$)/,
     usualPort: 5432,
     package: "postgresql",

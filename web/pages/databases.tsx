@@ -108,7 +108,7 @@ function Create() {
       body: {
         name: values("name"),
         engine: values("engine"),
-        replicas: Number(values("replicas")),
+        replicas: numberOrNone(values("replicas")),
         durability: values("durability") as BodyOf<"POST /databases">["durability"],
         memory_mb: numberOrNone(values("memory")),
         disk_mb: diskGib && diskGib * 1024,
@@ -132,14 +132,14 @@ function Create() {
 }
 
 const DURABILITIES = {
-  fast: "Fast: acknowledge writes immediately",
   safe: "Safe: wait for a quorum of replicas",
+  fast: "Fast: a failover can lose the latest writes",
 };
 
 function CreateFields() {
   const { hosts } = useSnapshot();
   const [engine, setEngine] = useState("");
-  const { hasStorageFields = false, defaultDurability = "fast" } = traitsOf(engine) ?? {};
+  const { hasStorageFields = false } = traitsOf(engine) ?? {};
   return (
     <>
       <Field label="Name" name="name" hint="Applications use this name to find the database." />
@@ -156,16 +156,17 @@ function CreateFields() {
       </SelectField>
       <Field
         label="Replicas"
-        hint="Including the primary."
+        hint="Including the primary. By default, the database has three as soon as the cluster has three hosts."
         name="replicas"
         type="number"
         min={1}
         max={hosts.length}
-        defaultValue={String(Math.min(3, hosts.length))}
+        required={false}
+        placeholder={String(Math.min(3, hosts.length))}
       />
-      <SelectField key={defaultDurability} label="Durability" name="durability">
+      <SelectField label="Durability" name="durability">
         {Object.entries(DURABILITIES).map(([value, label]) => (
-          <option key={value} value={value} selected={value === defaultDurability}>
+          <option key={value} value={value}>
             {label}
           </option>
         ))}

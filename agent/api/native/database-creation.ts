@@ -8,7 +8,10 @@ import { parseSourceUrl } from "#shared/databases/connection-url.ts";
 import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
-import { REPLICAS_DEFAULT, type SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
+import { initialDurabilityOf, initialReplicasOf } from "#shared/databases/plans/creation-defaults.ts";
+import type { SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
+import { durabilityKeptBy } from "#shared/databases/settings-recorded-in-backups.ts";
+import { withOptions } from "#shared/registry/reducers/database-patch.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { DEFAULT_ENGINE, DEFAULT_SHARDING_ENGINE, ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -104,22 +107,23 @@ function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): Se
   if (isClaimed(registry, name) || databaseOf(registry, name) !== undefined)
     throw invalid("name", "is already used by another replica set");
   const alive = membersByUid(registry).filter(({ peer }) => membership.isAlive(peer)).length;
-  const defaultCount =
-    saved === undefined ? Math.min(REPLICAS_DEFAULT, registry.members.size) : Math.min(saved.copies, alive);
-  const {
-    replicas = Math.max(1, defaultCount),
-    durability = saved?.promise ?? ENGINES[engine].defaultDurability,
-  } = body;
+  const { count, ...growth } = initialReplicasOf(
+    body.replicas,
+    saved === undefined ? registry.members.size : alive,
+    saved?.growsTo ?? saved?.copies,
+  );
+  const named = body.durability ?? (backup === null ? undefined : durabilityKeptBy(backup));
   return {
     replicaset: crypto.randomUUID(),
     name,
     engine,
-    promise: durability,
+    ...initialDurabilityOf(named, withOptions(saved?.options ?? {}, options ?? {})),
+    ...growth,
     memory: size === undefined ? null : size * MIB,
     ...splitStorage(engine, saved?.options ?? {}).storage,
     ...requireStorageFields(engine, body, body.version),
     ...portFieldsOf(port),
-    copies: Array.from({ length: replicas }, () => crypto.randomUUID()),
+    copies: Array.from({ length: count }, () => crypto.randomUUID()),
     ...(options !== undefined && { options }),
     ...(tls !== "off" && { tls }),
     ...shardingFieldsIn(body),

@@ -89,14 +89,14 @@ export function databaseLifecycleCommands(databases: Command): void {
     )
     .option(
       "--replicas <number>",
-      "number of replicas including the primary, one per host (default: 3, or fewer if there are fewer hosts)",
+      "number of replicas including the primary, one per host (default: 3, or fewer until there are three hosts)",
     )
     .option("--memory <size>", "memory limit for the data, such as 512M or 2G")
     .option("--disk <size>", "disk space that each replica of a PostgreSQL reserves (default: 2G)")
     .option("--extensions <names>", "PostgreSQL extensions to create, separated by commas")
     .option(
       "--durability <mode>",
-      "`fast` acknowledges writes immediately, `safe` only after they are replicated (default: fast; for PostgreSQL, safe)",
+      "`fast` acknowledges writes immediately, `safe` only after they are replicated (default: safe; fast for a cache that evicts any key)",
     )
     .option(
       "--port <number>",

@@ -24,6 +24,8 @@ import { shardingFieldsIn } from "#shared/model/sharding.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 import { databaseOf, nodeOf, type Database } from "#shared/registry/queries/databases.ts";
 import type { SetSettings } from "#shared/registry/reducers/replica-set.ts";
+import { storesDatabaseChoices } from "#shared/registry/level-6/readers.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 import { commitChange, type ClearPatch, type CommitDeps } from "./commit-change.ts";
 import { storageFieldsIn } from "#shared/model/storage-fields.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
@@ -67,11 +69,11 @@ export class ReplicaSetCreator {
       database !== undefined &&
       hasNodes(database.record, spec) &&
       isApplied(registry.state, spec) &&
-      (spec.single_by_choice === undefined || database.record.isSingleByChoice === true);
+      (spec.grows_to !== null || database.record.growsTo === undefined);
     if (!isStored)
       await commitChange(this.#deps, task, {
         uuid: replicaset,
-        ...settingsOf(spec, database),
+        ...settingsOf(registry.state, spec, database),
         replicas: nodes.map((node) => ({
           uuid: node.uuid,
           ...(fresh.includes(node) && {
@@ -198,18 +200,22 @@ export class ReplicaSetCreator {
 }
 
 /** Returns the settings of a new database, or the replica count of one that is scaled. */
-function settingsOf(spec: JoinTaskParams, database: Database | undefined): SetSettings {
+function settingsOf(
+  state: Readonly<RegistryState>,
+  spec: JoinTaskParams,
+  database: Database | undefined,
+): SetSettings {
   const { name, promise: durability, port, uid, nodes, tls, source } = spec;
   const count = nodes.length > 0 && { copies: nodes.length };
-  const choice = spec.single_by_choice && { single_by_choice: spec.single_by_choice };
+  const growth = spec.grows_to !== undefined && storesDatabaseChoices(state) && { grows_to: spec.grows_to };
   // A set whose replicas the operator manages does not get an automatic replica count.
   if (database !== undefined)
-    return { ...(database.isManaged && database.replicaCount !== nodes.length && count), ...choice };
+    return { ...(database.isManaged && database.replicaCount !== nodes.length && count), ...growth };
   return {
     name,
-    promise: durability,
+    ...((durability === "safe" || spec.fast_by_choice) && { promise: durability }),
     ...count,
-    ...choice,
+    ...growth,
     ...(port === null ? {} : { port }),
     ...(spec.private_port && { private_port: true }),
     ...(uid === undefined ? {} : { uid }),

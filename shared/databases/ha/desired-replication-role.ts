@@ -92,7 +92,7 @@ export function assignmentOf(
           }),
           ...(known?.timeline !== undefined && { timeline: known.timeline }),
           ...(known?.node === uuid && inSync !== undefined && { inSync }),
-          ...(set.promise === undefined ? {} : { promise: set.promise }),
+          ...(hasQuorum && { promise: "safe" }),
           ...(hasQuorum && quorum < majorityOf(peers.length) && { quorum }),
           ...(confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(set.readPort !== undefined && { hasReadPort: true }),

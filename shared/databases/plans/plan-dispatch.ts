@@ -20,7 +20,12 @@ import { hasNoHost, nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
 import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
 import { databaseOf, type Database } from "#shared/registry/queries/databases.ts";
+import { awaitsSafe } from "./pending-defaults.ts";
 import { importSteps, ImportSpec } from "./import-sql-dump.ts";
+
+/** Set if muster gives a database a default. The order does nothing if the operator has made a choice meanwhile. */
+const ByDefault = Type.Optional(Type.Literal(true));
+const NO_STEPS: Plan = { steps: [], log: [] };
 
 /** Schemas of the orders (job steps that the leader plans) that act on a whole replica set, by name. */
 export const DATABASE_ORDERS = {
@@ -38,8 +43,9 @@ export const DATABASE_ORDERS = {
     uuids: Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX }),
     /** Replicas to replace because their hosts are permanently lost. */
     lost: Type.Optional(Type.Array(Uuid)),
+    by_default: ByDefault,
   }),
-  change_database: SetChange,
+  change_database: Type.Object({ ...SetChange.properties, by_default: ByDefault }),
   switch_database: SwitchoverRequest,
   upgrade_database: UpgradeSpec,
   restore_database: Type.Object({
@@ -74,7 +80,7 @@ export function databaseJobSpec(
           login: order.login && { ...order.login, login: undefined },
           name,
         }
-      : { name, replicaset };
+      : { name, replicaset, ...("by_default" in order && { by_default: true }) };
   return {
     ops: [{ name: order.what.toUpperCase(), params, steps }],
     locks: [lockOf(replicaset), lockOf(name.toLowerCase())],
@@ -97,10 +103,12 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
     return failedPlan({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
   switch (order.what) {
     case "scale_database":
-      return scaleSteps(view, database, order);
+      return order.by_default && order.count > (database.record.growsTo ?? 0)
+        ? NO_STEPS
+        : scaleSteps(view, database, order);
     case "change_database": {
-      const { what: _what, ...change } = order;
-      return changeSteps(view, database, change);
+      const { what: _what, by_default: isByDefault, ...change } = order;
+      return isByDefault && !awaitsSafe(registry, database) ? NO_STEPS : changeSteps(view, database, change);
     }
     case "switch_database":
       return database.source === null

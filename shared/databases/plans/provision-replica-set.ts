@@ -26,6 +26,8 @@ import { NODE_PORTS, portFor, SET_PORTS, usedPorts } from "./port-allocation.ts"
 import { byFewestPrimaries, hostsFor, replicaNameOn } from "./replica-placement.ts";
 import { COPY_MS_MAX } from "./backup-restore-reinitialize.ts";
 import { oldestFirst } from "./engine-versions.ts";
+import { unstoredChoiceWarnings } from "#shared/registry/level-6/readers.ts";
+import { REPLICAS_DEFAULT } from "#shared/registry/records/replica-set.ts";
 import { portOfNode } from "#shared/registry/queries/database-claims.ts";
 import type { Database, Replica } from "#shared/registry/queries/databases.ts";
 
@@ -40,7 +42,6 @@ export const SetSpec = Type.Object({
 });
 export type SetSpec = Readonly<Static<typeof SetSpec>>;
 
-export const REPLICAS_DEFAULT = 3;
 /** Timeout for starting an empty database, and for a new set to accept writes. */
 const START_MS_MAX = 120_000;
 
@@ -84,10 +85,7 @@ export function createDatabaseSteps(
   const nodes = hosts.map(({ peer }, i) => ({ uuid: replicas[i] ?? "", peer, port: own }));
   const steps: StepSpec[] = [
     hostStep(view.registry, { name, engine }, nodes),
-    joinStep(
-      { ...spec, ...found.recorded, ...choiceOf(view.registry, nodes.length), port, nodes },
-      nodes[0]?.peer ?? "",
-    ),
+    joinStep({ ...spec, ...found.recorded, port, nodes }, nodes[0]?.peer ?? ""),
     ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(nodes)]),
     // Such replicas start by copying the primary's files, and commits wait until enough of them have.
     ...(ENGINES[engine].hasStorageFields && restore === undefined ? readySteps(nodes) : []),
@@ -110,16 +108,11 @@ export function createDatabaseSteps(
     log: [
       `placing replicas of ${name} on ${found.hosts.map((host) => host.name).join(", ")}`,
       ...found.warnings,
+      ...(spec.fast_by_choice && replicas.length >= REPLICAS_DEFAULT
+        ? unstoredChoiceWarnings(view.registry, name)
+        : []),
     ],
   };
-}
-
-/** A request for one replica is a choice only if the cluster has the hosts for failover. */
-function choiceOf(
-  { members }: Readonly<RegistryState>,
-  count: number,
-): Pick<JoinTaskParams, "single_by_choice"> {
-  return count === 1 && members.size >= REPLICAS_DEFAULT ? { single_by_choice: true } : {};
 }
 
 export interface PlacedReplica extends Replica {
@@ -140,7 +133,13 @@ export function scaleSteps(
     count,
     uuids,
     lost = [],
-  }: { readonly count: number; readonly uuids: readonly string[]; readonly lost?: readonly string[] },
+    by_default: isByDefault,
+  }: {
+    readonly count: number;
+    readonly uuids: readonly string[];
+    readonly lost?: readonly string[];
+    readonly by_default?: true;
+  },
 ): Plan {
   const { registry } = view;
   const { id: replicaset, durability, memory, port, lastPrimary: primary } = database;
@@ -175,12 +174,13 @@ export function scaleSteps(
   const stay = retained.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "-", port: own }));
   const [at] = [...stay, ...added].filter(({ peer }) => liveReportOf(view, peer) !== null);
   if (at === undefined) return refused(what, "none of the database's hosts is responding");
-  const choice = database.isManaged && lost.length === 0 && choiceOf(registry, count);
+  // A number of replicas that the operator names is final.
+  const endsGrowth = database.record.growsTo !== undefined && lost.length === 0 && !isByDefault;
   const left = gone.filter(({ place }) => liveReportOf(view, place?.peer ?? "") !== null);
   return {
     steps: [
       ...(added.length === 0 ? [] : [hostStep(registry, { name, engine }, added)]),
-      joinStep({ ...spec, ...choice, nodes: [...stay, ...added] }, at.peer),
+      joinStep({ ...spec, ...(endsGrowth && { grows_to: null }), nodes: [...stay, ...added] }, at.peer),
       ...(database.source === null || added.length === 0 ? [] : [sourceStep(added, "synced")]),
       ...(left.length === 0
         ? []
@@ -201,7 +201,11 @@ export function whyNotReplaceable(
   database: Database,
   lost: readonly string[],
 ): string | null {
-  const [first] = scaleSteps(view, database, { count: database.replicaCount, uuids: [], lost }).steps;
+  return refusalOf(scaleSteps(view, database, { count: database.replicaCount, uuids: [], lost }));
+}
+
+/** Returns why a plan is refused, or null. */
+export function refusalOf({ steps: [first] }: Plan): string | null {
   return first?.do === "fail" && first.error.kind === "change_refused" ? first.error.facts.reason : null;
 }
 
@@ -269,7 +273,7 @@ export function whyOptionsUnsafe(
 ): string | null {
   const [option] = optionsThatVoidSafe(engine, options, majorityOf(size));
   if (option === undefined) return null;
-  return `this value of ${option} could lose acknowledged writes in durability mode safe; use \`--durability fast\`, or reset the option with \`--option ${option}=\``;
+  return `this value of ${option} could lose acknowledged writes in durability mode safe; use \`--durability fast\` (in a manifest, \`durability: fast\`), or reset the option with \`--option ${option}=\``;
 }
 
 export function hostStep(

@@ -48,8 +48,10 @@ export const JoinTaskParams = Type.Object({
   port: SetPort,
   /** See `isPortPrivate` of `ReplicaSet`. */
   private_port: Type.Optional(Type.Literal(true)),
-  /** See `isSingleByChoice` of `ReplicaSet`. */
-  single_by_choice: Type.Optional(Type.Literal(true)),
+  /** Set if a new set's `fast` was asked for. */
+  fast_by_choice: Type.Optional(Type.Literal(true)),
+  /** See `growsTo` of `ReplicaSet`. Null ends the growth. */
+  grows_to: Type.Optional(Type.Union([Count, Type.Null()])),
   /** A uid reserved for the replica set. Defaults to the next free one. */
   uid: Type.Optional(Count),
   /** Engine options other than the memory limit. */

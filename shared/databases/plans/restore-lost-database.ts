@@ -56,11 +56,13 @@ export function restoreLostSteps(
   const hosts = oldestFirst(view, engine, preferred);
   const nodes = hosts.map(({ peer }, i) => ({ uuid: uuids[i] ?? "", peer, port: portOfNode(former) }));
   const { uuid: node = "", peer = "" } = nodes[0] ?? {};
-  const shortage = `Only ${hosts.length} of its ${uuids.length} replicas fit. Add hosts, then run \`muster databases scale ${name} ${uuids.length}\`.`;
+  const shortage = `Only ${hosts.length} of its ${uuids.length} replicas fit. It gets the others once the cluster has the hosts for them.`;
+  const growth = set.copies !== undefined &&
+    hosts.length < uuids.length && { grows_to: Math.max(uuids.length, set.growsTo ?? 0) };
   return {
     steps: [
       hostStep(registry, spec, nodes),
-      joinStep({ ...spec, nodes }, peer),
+      joinStep({ ...spec, ...growth, nodes }, peer),
       restoreStep(peer, restoreParamsOf(node, order)),
     ],
     log: [

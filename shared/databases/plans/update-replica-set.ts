@@ -45,6 +45,7 @@ import type { Database } from "#shared/registry/queries/databases.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { withOptions } from "#shared/registry/reducers/database-patch.ts";
 import { optionsOfStorage, storageFieldsIn, StorageFields } from "#shared/model/storage-fields.ts";
+import { unstoredChoiceWarnings } from "#shared/registry/level-6/readers.ts";
 import { checkStorageChange } from "./change-storage.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
@@ -205,6 +206,9 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
     ],
     log: [
       ...warnings,
+      ...(change.promise === "fast" && set.promise === undefined
+        ? unstoredChoiceWarnings(registry, name)
+        : []),
       ...away.map(
         (host) => `${host} is not responding; its replica will apply the change when the host is back`,
       ),

@@ -3,7 +3,8 @@ import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
 import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
-import { REPLICAS_DEFAULT } from "#shared/databases/plans/provision-replica-set.ts";
+import { initialDurabilityOf, initialReplicasOf } from "#shared/databases/plans/creation-defaults.ts";
+import { storesDatabaseChoices } from "#shared/registry/level-6/readers.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
@@ -47,8 +48,9 @@ function fieldsOf(state: State, database: Database) {
   const role = shardingRoleOf(state, record);
   return {
     engine,
-    replicas: database.replicaCount,
-    durability: database.durability,
+    // A manifest that names either of these makes it a choice.
+    replicas: record.growsTo === undefined ? database.replicaCount : null,
+    durability: record.promise ?? (storesDatabaseChoices(state) ? null : database.durability),
     memory: sizeOf(memory),
     disk: sizeOf(storage.disk ?? null),
     extensions: storage.extensions ?? [],
@@ -73,7 +75,7 @@ const sizeOf = (bytes: number | null): string | null =>
 
 const isDescribable = ({ isManaged, record }: Database): boolean => isManaged && record.name !== undefined;
 
-function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: Fields | null): Fields {
+function desiredOf(name: string, spec: DatabaseSpec, before: Fields | null): Fields {
   const path = ["databases", name];
   const engine = spec.engine ?? before?.engine ?? DEFAULT_ENGINE;
   const options = unmask(
@@ -94,8 +96,8 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: F
   if (refusal !== null) throw invalid([...path, refusal.field], refusal.rule);
   return {
     engine,
-    replicas: spec.replicas ?? before?.replicas ?? Math.min(REPLICAS_DEFAULT, state.members.size),
-    durability: spec.durability ?? before?.durability ?? ENGINES[engine].defaultDurability,
+    replicas: spec.replicas ?? before?.replicas ?? null,
+    durability: spec.durability ?? before?.durability ?? null,
     memory: sizeOf(memory),
     disk: sizeOf(storage.disk ?? null),
     extensions: storage.extensions ?? before?.extensions ?? [],
@@ -117,8 +119,10 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
       ["databases", name],
       "a staged change gives another database this name; see `muster topology diff`",
     );
-  const desired = desiredOf(draft, name, spec, null);
-  const { engine, replicas, durability, memory, port, read_port, tls, backup_interval_h, options } = desired;
+  const desired = desiredOf(name, spec, null);
+  const { engine, memory, port, read_port, tls, backup_interval_h, options } = desired;
+  const { count: replicas, ...growth } = initialReplicasOf(spec.replicas, draft.state.members.size);
+  const mode = initialDurabilityOf(spec.durability, options);
   const replicaset = newUuid();
   const uuids = Array.from({ length: replicas }, newUuid);
   const optional = {
@@ -139,7 +143,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
     action: "create",
     kind: "database",
     name,
-    fields: [...diff(null, desired, masked), ...logins.fields],
+    fields: [...diff(null, { ...desired, replicas, durability: mode.promise }, masked), ...logins.fields],
     path: ["databases", name],
     steps: [
       orderStep({
@@ -148,7 +152,8 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
           replicaset,
           name,
           engine,
-          promise: durability,
+          ...mode,
+          ...growth,
           memory: bytesOf(memory),
           copies: uuids,
           ...optional,
@@ -167,19 +172,26 @@ function planChange(draft: Draft, database: Database, spec: DatabaseSpec): void 
   if (!database.isManaged)
     throw invalid(path, "this replica set was assembled by hand, so a manifest cannot describe it");
   const before = fieldsOf(draft.state, database);
-  const desired = desiredOf(draft, name, spec, before);
+  const desired = desiredOf(name, spec, before);
   requireUnchanged([...path, "engine"], before.engine, desired.engine);
   requireUnchanged([...path, "version"], before.version, desired.version);
   const node = database.replicas[0];
   const logins = planLogins(draft, { name, engine: before.engine, node }, spec.logins);
-  const fields = [...diff(before, desired, masked), ...logins.fields];
+  // The plan shows the value that a default has now, unless the manifest only makes that value a choice.
+  const shown = {
+    ...before,
+    ...(desired.replicas !== null &&
+      desired.replicas !== database.replicaCount && { replicas: database.replicaCount }),
+    ...(desired.durability === "safe" && { durability: database.durability }),
+  };
+  const fields = [...diff(shown, desired, masked), ...logins.fields];
   if (fields.length === 0) return;
   const differs = (field: keyof Fields): boolean => !isSame(before[field], desired[field]);
   const options = Object.keys({ ...before.options, ...desired.options })
     .filter((option) => !isSame(before.options[option], desired.options[option]))
     .map((option) => [option, desired.options[option] ?? null] as const);
   const change = {
-    ...(differs("durability") && { promise: desired.durability }),
+    ...(differs("durability") && desired.durability !== null && { promise: desired.durability }),
     ...(differs("memory") && { memory: bytesOf(desired.memory) }),
     ...(differs("disk") && { disk: bytesOf(desired.disk) }),
     ...(differs("extensions") && { extensions: desired.extensions }),
@@ -192,7 +204,7 @@ function planChange(draft: Draft, database: Database, spec: DatabaseSpec): void 
     ...(differs("options") && { options: Object.fromEntries(options) }),
     ...logins.change,
   };
-  const { replicas: count } = desired;
+  const count = desired.replicas ?? database.replicaCount;
   const uuids = Array.from({ length: count }, draft.options.newUuid);
   const steps = [
     ...(Object.keys(change).length === 0

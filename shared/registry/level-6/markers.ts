@@ -1,6 +1,7 @@
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import type { DesiredState } from "#shared/registry/records/desired-state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 
 // The records of level 6, with the fields that mark an object as older than one of its defaults.
@@ -17,6 +18,11 @@ export type ClusterAtLevel6 = ClusterInfo & {
 };
 
 export type InstanceAtLevel6 = Instance & { readonly hasNewDisks?: true };
+
+export type ReplicaSetAtLevel6 = ReplicaSet & {
+  /** Set if one replica was requested in a cluster of at least three hosts. */
+  readonly isSingleByChoice?: true;
+};
 
 export type GroupAtLevel6 = ScalingGroup & {
   /** Set for a cluster from the Senlin API whose profile the native API has replaced. */

@@ -1,3 +1,4 @@
+import { warningLine } from "#shared/lib/log-warnings.ts";
 import { ROLE_CHANGES_MAX } from "#shared/registry/limits.ts";
 import type { DesiredState } from "#shared/registry/records/desired-state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -21,16 +22,6 @@ export function isImplicitShard(state: State, uuid: string): boolean {
 function creationTimeOf({ masters }: Pick<RegistryState, "masters">, uuid: string): number | undefined {
   const { history = [] } = masters.get(uuid) ?? {};
   return history[0]?.event === "elected" && history.length < ROLE_CHANGES_MAX ? history[0].at : undefined;
-}
-
-/** Whether a database got its one replica in a cluster of at least three hosts. Level 5 did not record that choice. */
-export function isImplicitlySingle(
-  state: Pick<RegistryState, "level" | "masters" | "members">,
-  { uuid, copies }: ReplicaSet,
-): boolean {
-  if (state.level > 6 || copies !== 1) return false;
-  const createdAt = creationTimeOf(state, uuid) ?? -1;
-  return [...state.members.values()].filter(({ addedAt }) => addedAt <= createdAt).length >= 3;
 }
 
 /**
@@ -58,6 +49,17 @@ export function lacksIpv6(state: State, workload: ScalingGroup | Instance): bool
 /** Returns the field of `database.change` that makes the hosts with 0.6.0 refuse direct writes, as all others do. */
 export function endingDirectWrites(state: State, change: { readonly direct_writes?: false }): object {
   return state.level > 6 || change.direct_writes === undefined ? {} : { direct_writes: false };
+}
+
+/** Whether the registry can store that `fast` is a choice, and that a database is to grow. The raise infers both. */
+export function storesDatabaseChoices({ level }: Pick<RegistryState, "level">): boolean {
+  return level > 6;
+}
+
+/** Returns the line for the log of a job that chooses `fast`, if the raise would take that for the former default. */
+export function unstoredChoiceWarnings(state: State, name: string): string[] {
+  const text = `the cluster stores fast as a choice only once all hosts are upgraded, and may make ${name} safe then; run \`muster databases change ${name} --durability fast\` after the upgrade`;
+  return storesDatabaseChoices(state) ? [] : [warningLine(text)];
 }
 
 /** Spells out the behavior that a group from 0.4.0 has inherited. */

@@ -26,7 +26,7 @@ const SET_FIELDS: Readonly<Record<string, string | null>> = {
   master: "primary",
   nodes: "replicas",
   copies: "replicas",
-  isSingleByChoice: "replicas",
+  growsTo: "replicas",
   promise: "durability",
   isPortPrivate: "port",
   readPort: "read port",

@@ -4,6 +4,9 @@ import { Count, Id } from "./shared-field-schemas.ts";
 import { ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 
+/** The fewest replicas with which a `safe` database accepts writes after the loss of any one. */
+export const REPLICAS_DEFAULT = 3;
+
 /** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({
   uuid: Id,
@@ -14,16 +17,16 @@ export const ReplicaSet = Type.Object({
   /** The replica set's members, in the given order. A member that is `off` neither replicates nor serves. */
   nodes: Type.Array(Type.Object({ uuid: Id, off: Type.Boolean() }), { minItems: 1 }),
   /**
-   * Durability mode. `safe` acknowledges a write once enough replicas have it to survive a failover. Absent means
-   * `fast`, which acknowledges immediately.
+   * Durability mode. `safe` acknowledges a write once enough replicas have it to survive a failover. `fast` acknowledges
+   * immediately. Absent means that the set is `fast` without a choice: see `awaitsSafe`.
    */
-  promise: Type.Optional(Type.Literal("safe")),
+  promise: Type.Optional(Type.Enum(["fast", "safe"])),
   /** The replica set's unique name for applications. If absent, they use its UUID. */
   name: Type.Optional(Id),
   /** Number of set members that the cluster maintains automatically; absent if the operator manages them. */
   copies: Type.Optional(Count),
-  /** Set if one replica was requested although the cluster had enough hosts for failover. */
-  isSingleByChoice: Type.Optional(Type.Literal(true)),
+  /** Set while the set has fewer replicas than this only because the cluster had too few hosts. */
+  growsTo: Type.Optional(Count),
   /** Port on every host that proxies to the current primary, if any. Unique among replica sets. */
   port: Type.Optional(Count),
   /** Set if muster chose `port`, which then listens only at the cluster address and loopback by default. */

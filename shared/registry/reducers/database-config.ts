@@ -33,6 +33,7 @@ import { rule } from "./define-command.ts";
 import { withUids } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
+import { safeSetsWithoutProxy } from "#shared/registry/queries/safe-without-proxy.ts";
 import { shardsOf } from "#shared/registry/queries/sharding.ts";
 import { resetBootstrap } from "./sharding.ts";
 import {
@@ -57,7 +58,16 @@ export function checkApplicable(state: RegistryState, desired: Configuration): R
   const excess = jsonLength(desired) - CONFIG_BYTES_MAX;
   return excess > 0 && excess > desired.nodes.reduce((sum, node) => sum + encryptionOverhead(node), 0)
     ? refuse("too_large", { what: "the configuration", limit_bytes: CONFIG_BYTES_MAX })
-    : null;
+    : checkSafeSets(state, desired);
+}
+
+/** Refuses a `safe` set that would behave as `fast`. One that does so already has an issue, and blocks no other change. */
+function checkSafeSets(state: RegistryState, desired: Configuration): Refused | null {
+  const engines = enginesByUuid(state);
+  const known = safeSetsWithoutProxy(appliedContent(state), engines);
+  for (const [uuid, reason] of safeSetsWithoutProxy(desired, engines))
+    if (!known.has(uuid)) return refuse("cfg_error", { where: `the replica set ${uuid}`, reason });
+  return null;
 }
 
 /**
@@ -103,6 +113,8 @@ const restoreConfig = rule({ version: Count, included: Included }, (state, { ver
     const reason = `that version uses ${conflict}, which a managed database has now`;
     return refuse("change_refused", { what: `roll back to version ${version}`, reason });
   }
+  const unsafe = checkSafeSets(state, target);
+  if (unsafe !== null) return unsafe;
   const { zones, weights, nodes, routers } = target;
   const replicaSets = withUids(state, target.replicaSets);
   const shardings = existing.shardings.map((sharding) => {

@@ -42,8 +42,10 @@ export const SetSettings = {
   promise: DurabilityMode,
   name: Name,
   copies: ReplicaCount,
-  /** Lasts until the set has another number of replicas. */
-  single_by_choice: Type.Optional(Type.Literal(true)),
+  /** Lasts until the set has that many replicas. Null ends it before. */
+  grows_to: Type.Optional(
+    Type.Union([Type.Integer({ minimum: 2, maximum: REPLICA_SET_NODES_MAX }), Type.Null()]),
+  ),
   port: Port,
   /** If absent, a private port stays private until its number changes. */
   private_port: Type.Optional(Type.Boolean()),
@@ -166,17 +168,17 @@ export function withSettings(before: ReplicaSet, given: SetSettings): ReplicaSet
   const { name = before.name, port = before.port, read_port: readPort = before.readPort ?? null } = given;
   const { tls = before.tls ?? "off", source = before.source ?? null } = given;
   const { private_port: isPortPrivate = before.isPortPrivate === true && port === before.port } = given;
-  const { single_by_choice: isSingleByChoice = before.isSingleByChoice } = given;
+  const { grows_to: growsTo = before.growsTo ?? null } = given;
   const { backup_interval_h: backupIntervalH = before.backupIntervalH ?? null } = given;
   return {
     uuid,
     ...(uid === undefined ? {} : { uid }),
     master,
     nodes,
-    ...(durability === "safe" ? { promise: "safe" } : {}),
+    ...(durability === undefined ? {} : { promise: durability }),
     ...(name === undefined ? {} : { name }),
     ...(replicas === undefined ? {} : { copies: replicas }),
-    ...(isSingleByChoice && replicas === 1 && { isSingleByChoice }),
+    ...(growsTo !== null && growsTo > (replicas ?? Infinity) && { growsTo }),
     ...(port === undefined ? {} : { port }),
     ...(isPortPrivate && port !== undefined && { isPortPrivate }),
     ...(readPort === null ? {} : { readPort }),

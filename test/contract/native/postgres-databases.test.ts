@@ -71,10 +71,10 @@ describe("a manifest", () => {
     expect((await dryRun(databases)).json().changes).toEqual([]);
   });
 
-  test("makes a new PostgreSQL safe, and a new Redis fast", async () => {
+  test("makes a new PostgreSQL safe, like a new Redis", async () => {
     const { changes } = (await dryRun({ a: { engine: "postgres" }, b: {} })).json();
     expect(changes).toMatchObject(
-      ["safe", "fast"].map((to) => ({
+      ["safe", "safe"].map((to) => ({
         fields: expect.arrayContaining([expect.objectContaining({ field: "durability", to })]),
       })),
     );

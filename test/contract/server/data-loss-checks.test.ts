@@ -497,16 +497,16 @@ test("a change to safe needs force while an unmanaged user may write, whatever a
   expect((await change("/muster/v1/dry-run")).json().losses).toEqual([]);
 });
 
-test("status names a safe Redis that has no port", async () => {
-  const nodes = [{ uuid: "shop-a", master: true }, { uuid: "shop-b" }];
-  await submit(
-    { type: "replicaset.delete", uuid: SHOP },
-    { type: "replicaset.create", uuid: SHOP, name: "shop", nodes, promise: "safe" },
-    { type: "config.apply" },
-  );
-  expect((await call("GET /muster/v1/issues")).body).toContain(
-    "shop cannot provide safe durability, because it has no proxy port",
-  );
+test("a topology is refused in which a Redis with its own TLS files becomes safe", async () => {
+  const replicaset = [{ uuid: "shop-a", master: true }, { uuid: "shop-b" }];
+  await call(`PUT /api/v1/replicaset/${SHOP}`, { replicaset, promise: "safe" });
+  report({ keys: 0, memory: 0 }, { tls: true });
+  expect((await call("POST /api/v1/version")).body).toContain("when Redis uses your own TLS files");
+  report({ keys: 0, memory: 0 });
+  expect((await call("POST /api/v1/version")).statusCode).toBe(200);
+  await submit({ type: "database.change", uuid: SHOP, promise: "fast" });
+  report({ keys: 0, memory: 0 }, { tls: true });
+  expect((await call("POST /api/v1/version/3/rollback?database=shop")).body).toContain("your own TLS files");
 });
 
 test("a password change in Redis's API that fails leaves nothing staged", async () => {

@@ -1,6 +1,5 @@
 import { expect, test, vi } from "vitest";
 
-import type { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import {
   killProcessesUnder,
@@ -13,26 +12,20 @@ import { runShellOn } from "#test/support/host-shell.ts";
 const LONG = { timeout: 90_000, interval: 200 };
 
 test(
-  "a database from the first host is named in status, and survives that host after the remedy",
+  "a database from the first host is safe, grows with the cluster, and then survives that host",
   { timeout: 300_000 },
   async () => {
     await using fleet = await TestFleet.create();
     const [first] = (await fleet.startCluster(1)) as [AgentProcess];
     const cli = new MusterCommand(first);
-    const { port, user, password } = await cli.databases("create", "shop", "--durability", "safe");
-    await cli.databases("create", "scratch");
+    const { port, user, password } = await cli.databases("create", "shop");
+    await cli.databases("create", "chosen", "--replicas", "1");
     const redisAt = (host: AgentProcess, command: string) =>
       runShellOn(
         host,
         `REDISCLI_AUTH=${password} redis-cli -e -h ${host.address} -p ${port} --user ${user} ${command}`,
       );
     await redisAt(first, "set order 1");
-    const advice = async () =>
-      ((await first.get("/muster/v1/issues")).json as IssueList).issues
-        .filter(({ kind }) => kind === "database_single_replica")
-        .map(({ command }) => command)
-        .toSorted();
-    expect(await advice()).toEqual([]);
 
     const others = [await fleet.add(), await fleet.add()] as const;
     for (const agent of others) {
@@ -41,13 +34,16 @@ test(
       await agent.untilState("completed");
     }
     await untilVoters([first, ...others], 3);
-    await cli.databases("create", "chosen", "--replicas", "1");
-    const remedy = "muster databases scale shop 3";
-    await expect.poll(advice, LONG).toEqual(["muster databases scale scratch 3", remedy]);
-    expect(await runShellOn(first, "muster status --check")).toContain("Database shop has only one replica");
+    const replicas = async () => (await cli.databases("show", "shop")).nodes;
+    await expect.poll(replicas, LONG).toHaveLength(3);
+    // This change waits for the job that adds the replicas.
+    await cli.databases("change", "shop", "--memory", "64M");
+    const { manifest } = (await first.get("/muster/v1/manifest")).json;
+    expect(manifest.databases).toMatchObject({
+      shop: { replicas: 3, durability: "safe" },
+      chosen: { replicas: 1, durability: "safe" },
+    });
 
-    await runShellOn(first, `${remedy}\nmuster databases scale scratch 1`);
-    expect(await advice()).toEqual([]);
     await first.stop("SIGKILL");
     await killProcessesUnder(first.dir);
     await vi.waitFor(async () => expect(await redisAt(others[0], "incr order")).toBe("2\n"), LONG);

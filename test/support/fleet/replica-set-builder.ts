@@ -13,6 +13,16 @@ export function databaseIn({ state }: RegistryLog): Database {
   return database;
 }
 
+function emptyCluster(hosts: number): RegistryLog {
+  const log = new RegistryLog();
+  log.must(makeCluster());
+  for (let n = 2; n <= hosts; n += 1) {
+    log.must({ type: "member.add", member: makeMember(n) });
+    log.must({ type: "member.activate", peer: `peer-${n}` });
+  }
+  return log;
+}
+
 /**
  * Builds a registry with one replica set applied as version 1. The nth database is on the nth host, and the first is
  * the requested primary.
@@ -25,20 +35,17 @@ export function withReplicaSet(
     engine = "tarantool",
     nodeOf = () => ({}),
     set: setFields = {},
+    log = emptyCluster(hosts),
   }: {
     readonly hosts?: number;
     readonly zoneOf?: (n: number) => number;
     readonly engine?: EngineKind;
     readonly nodeOf?: (uuid: string) => Partial<CommandOf<"node.register">>;
     readonly set?: Partial<CommandOf<"replicaset.create">>;
+    /** The cluster, which has `hosts` hosts at the newest rules level by default. */
+    readonly log?: RegistryLog;
   } = {},
 ): RegistryLog {
-  const log = new RegistryLog();
-  log.must(makeCluster());
-  for (let n = 2; n <= hosts; n += 1) {
-    log.must({ type: "member.add", member: makeMember(n) });
-    log.must({ type: "member.activate", peer: `peer-${n}` });
-  }
   for (const n of [1, 2, 3]) log.must({ type: "zone.create", name: `zone ${n}` });
   for (const [i, uuid] of nodes.entries()) {
     const engines = [{ uuid, name: `db-${uuid}`, engine }];

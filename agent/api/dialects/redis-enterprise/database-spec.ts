@@ -168,6 +168,7 @@ export function setSpecOf(state: Readonly<RegistryState>, body: BdbBody): SetSpe
     name,
     engine: "redis",
     promise: "fast",
+    fast_by_choice: true,
     memory: memoryPerNode(memory_size, nodeCount),
     port: port === 0 ? null : port,
     cfg: toRedisOptions({ eviction_policy: EVICTION_DEFAULT, ...body }),

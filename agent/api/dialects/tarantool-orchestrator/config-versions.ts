@@ -17,11 +17,11 @@ import {
   findConfigVersion,
   parseVersionNumber,
 } from "#shared/registry/queries/database-config.ts";
-import { preservedSets } from "#shared/registry/queries/managed-replica-sets.ts";
+import { preservedSets, preserveManagedSets } from "#shared/registry/queries/managed-replica-sets.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
 
 import { normalizeLoginsForDiff } from "./normalize-logins-for-diff.ts";
-import { requireValidOptions } from "./validate-engine-options.ts";
+import { requireSafeIsPossible, requireValidOptions } from "./validate-engine-options.ts";
 import { READ_STAGED, READ_VERSIONS, WRITE, defineRoutes } from "./route-access.ts";
 import { VersionPath } from "./body-schemas.ts";
 import { ok, nodeViewerFor, toWireConfiguration, warningsOf, ConfigurationView } from "./response-views.ts";
@@ -64,6 +64,7 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
     .handle(async (request) => {
       const context = writeContext(request, VERSIONS);
       await requireValidOptions(queries);
+      await requireSafeIsPossible(queries, stagedConfiguration(queries.registry));
       const { result } = await commands.submit({ type: "config.apply" }, context);
       return ok({ version: result.value.version });
     });
@@ -105,6 +106,7 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
       const current = effectiveConfiguration(queries.registry);
       const target = queries.registry.configVersions.get(version) ?? current;
       const { included, spared } = scopeOf(queries, request.query, { current, target });
+      await requireSafeIsPossible(queries, preserveManagedSets(target, current, included));
       const { result } = await commands.submit({ type: "config.restore", version, included }, context);
       return ok({ version: result.value.version, ...spared });
     });

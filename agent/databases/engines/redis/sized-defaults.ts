@@ -1,3 +1,4 @@
+import { evictsAnyKey } from "#shared/model/durability-options.ts";
 import { parseMemorySize } from "#shared/model/memory-size.ts";
 import { backlogBytesFor, replicaBufferBytesFor } from "#shared/databases/engines/redis/buffers.ts";
 import { APPEND_ONLY, type Options } from "./options.ts";
@@ -20,7 +21,7 @@ export function withSizedDefaults(options: Options, info: Info, aofProblem: stri
     limitBytes,
     usedBytes: isLoading(info) ? null : memoryWithoutBuffers(info),
     backlogBytes: numberOf(info, "repl_backlog_size"),
-    isCache: /^allkeys-/i.test(options["maxmemory-policy"] ?? ""),
+    isCache: evictsAnyKey(options),
   });
   const buffer = replicaBufferBytesFor(limitBytes, numberOf(info, "total_system_memory"));
   // A lower soft limit would end any sync that takes over a minute. The other classes have Redis's defaults.

@@ -11,7 +11,8 @@ export const RAISE_CHANGES: readonly RegExp[] = [
   /^changed record elasticClusters .* desiredState update: .* to .*"surge":false/,
   /^added record (?:settings \S*image_retention|settingsRevisions) ?/,
   /^added record (?:instances|elasticClusters) .* isIpv4Only: true$/,
-  /^added record (?:replicaSets|configVersions \S+ replicaSets) .* isSingleByChoice: true$/,
+  /^removed record (?:replicaSets|configVersions \S+ replicaSets) .* isSingleByChoice:/,
+  /^added record (?:replicaSets|configVersions \S+ replicaSets) .* (?:growsTo: 3|promise: "fast")$/,
   // A port that an earlier version may have chosen becomes private.
   /^added record (?:replicaSets|configVersions \S+ replicaSets) .* isPortPrivate: true$/,
   // An instance's owner becomes a field.

@@ -177,7 +177,11 @@ export class DatabaseFaultHarness implements AsyncDisposable {
     for (const kind of declared) {
       const own = databases.filter((database) => database.kind === kind);
       const uuids = await waitForDetection(apiAgent, own);
-      await stageSet(apiAgent, own, uuids, { cfg: CFG[kind], promise: durability });
+      // A Redis becomes safe together with its port.
+      await stageSet(apiAgent, own, uuids, {
+        cfg: CFG[kind],
+        promise: kind === "redis" ? "fast" : durability,
+      });
       const clientFactory = this.#stack.use(await createClientFactory(kind));
       const members = own.map((database, at) => {
         const clients = this.hosts.map((host) => clientFactory.open(host.socketFor(database.address)));
@@ -249,7 +253,7 @@ export class DatabaseFaultHarness implements AsyncDisposable {
 async function openPort(apiAgent: AgentProcess, { members }: ReplicaSetLoad): Promise<void> {
   const { databases } = (await apiAgent.get("/muster/v1/databases")).json as DatabaseList;
   const set = databases.find(({ uuid }) => uuid === members[0]?.uuid)?.replicaset;
-  const change = { method: "PATCH", auth: AUTH, body: { port: SET_PORT } };
+  const change = { method: "PATCH", auth: AUTH, body: { port: SET_PORT, durability: "safe" } };
   await apiAgent.until("the set has a port", async () => {
     const ordered = await apiAgent.call(`/muster/v1/databases/sets/${set}`, change);
     if (ordered.status !== 202) return false;

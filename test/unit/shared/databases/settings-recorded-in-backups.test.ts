@@ -1,11 +1,15 @@
 import { expect, test } from "vitest";
 
 import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
-import { settingDifferences, settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
+import {
+  durabilityKeptBy,
+  settingDifferences,
+  settingsOf,
+} from "#shared/databases/settings-recorded-in-backups.ts";
 import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
 import type { SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
 import type { BackupSettings } from "#shared/model/database-backups.ts";
-import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 const MIB = 2 ** 20;
 const options = { appendonly: "no", hz: 20, "min-replicas-to-write": 1 };
@@ -102,4 +106,14 @@ test("a new database gets the saved settings that are compatible with the reques
   ]);
   expect(created({ promise: "safe", copies: ["c"] })[0]?.set?.saved_cfg).toEqual({ hz: 20 });
   expect(created({}, { memoryBytes: 66 * MIB })[0]?.set?.memory).toBe(99 * MIB);
+});
+
+test("a backup passes on fast only if that was a choice, and the number of replicas to grow to", () => {
+  const chosen = withReplicaSet(["a"], { engine: "redis" });
+  chosen.must({ type: "database.change", uuid: SET, promise: "fast", copies: 1, grows_to: 3 });
+  const settings = settingsOf(chosen.state, "a", "redis") ?? expect.unreachable();
+  expect(settings.growsTo).toBe(3);
+  expect(durabilityKeptBy({ engine: "redis", settings })).toBe("fast");
+  expect(durabilityKeptBy({ engine: "redis", settings: saved })).toBeUndefined();
+  expect(durabilityKeptBy({ engine: "postgres", settings: saved })).toBe("fast");
 });

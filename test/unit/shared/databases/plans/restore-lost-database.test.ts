@@ -38,7 +38,8 @@ test("new replicas get the former ports, and the host that found the backup load
 test("with too few hosts, the database returns with fewer replicas and says so", () => {
   const { steps, log } = plan(["redis", "tarantool", "tarantool"]);
   expect(steps[0]).toMatchObject({ tasks: [{ peer: "peer-1" }] });
-  expect(log.at(-1)).toContain("muster databases scale shop 3");
+  expect(steps[1]).toMatchObject({ tasks: [{ params: { grows_to: 3 } }] });
+  expect(log.at(-1)).toContain("Only 1 of its 3 replicas fit");
 });
 
 test.each([

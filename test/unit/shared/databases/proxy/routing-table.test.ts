@@ -6,6 +6,7 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { withProxyPorts } from "#shared/databases/discovery/proxy-addresses.ts";
 import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { withOlderHosts } from "#test/support/level-6-log.ts";
 import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
 
 const NODES = ["a", "b", "c"];
@@ -16,7 +17,8 @@ function makeFixture({
   promise: durability,
   port = 10_000,
 }: { engine?: EngineKind; promise?: "safe"; port?: number } = {}) {
-  const log = withReplicaSet(NODES, { engine });
+  // Only the rules of 0.6.0 accept a safe set whose port a node has.
+  const log = withReplicaSet(NODES, { engine, ...(port === 3301 && { log: withOlderHosts(3) }) });
   const nodes = NODES.map((uuid, i) => (i === 0 ? { uuid, master: true } : { uuid }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, port, ...(durability && { promise: durability }) });
   log.must({ type: "config.apply" });

@@ -4,7 +4,6 @@ import { listeningOf } from "#shared/instances/listen-addresses.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { endingDirectWrites } from "#shared/registry/level-6/readers.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
-import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { planHaproxy, type HostSettings } from "#shared/scaling-groups/haproxy/host-plan.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
@@ -127,24 +126,4 @@ test("the exemption of a safe Redis from level 3 ends on request, or with the ra
       ...endingDirectWrites(log.state, { direct_writes: false }),
     });
   expect(asked.state.cluster).toMatchObject({ directWriteSets: [] });
-});
-
-test.each([
-  [2, undefined],
-  [3, true],
-])("whether the raise records one replica among %i hosts as a choice", (hosts, isChosen) => {
-  const log = withOlderHosts(hosts, 5);
-  addRedis(log, { name: "shop", copies: 1 });
-  log.must({
-    type: "master.grant",
-    replicaset: SET,
-    term: 0,
-    node: "a",
-    position: null,
-    version: 1,
-    reason: "new",
-  });
-  raiseAndReload(log);
-  const records = [databaseOf(log.state, SET)?.record, log.state.replicaSets.get(SET)];
-  expect(records.map((one) => one?.isSingleByChoice)).toEqual([isChosen, isChosen]);
 });
