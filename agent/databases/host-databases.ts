@@ -19,6 +19,7 @@ import { replicaKey } from "#shared/model/replaced-files.ts";
 import { RESTART_SIGNAL } from "./engines/watchdog/messages.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { NOT_SAFE_WITH_OWN_TLS } from "#shared/model/durability-options.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { inClearText, type DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
@@ -595,8 +596,7 @@ export class Databases implements AsyncDisposable {
     const { cfg = {} } = nodeOf(this.#deps.registry.state, uuid) ?? {};
     const change = Value.Parse(SetChange, task.params);
     if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
-      const reason =
-        "muster cannot confirm that writes are replicated when Redis uses your own TLS files; send WAIT from the application instead";
+      const reason = NOT_SAFE_WITH_OWN_TLS;
       throw new AppError("change_refused", { what: `set the durability of ${name} to safe`, reason });
     }
     const options = {
@@ -622,7 +622,8 @@ export class Databases implements AsyncDisposable {
     const { from } = task.params as RestoreParams;
     const database = this.#databaseFor(task);
     const sources = this.#backups.restoreSources(from, database);
-    const result = await database.restore(task, { ...sources, neighbours: this.#neighbours });
+    const { neighbours, openLogins } = this.#partsFor(task);
+    const result = await database.restore(task, { ...sources, neighbours, openLogins });
     // The restore cannot be undone any more, so a replica that fails to sync does not fail it.
     for (const fault of await awaitOthers(database.uuid, task, this.#partsFor(task)))
       task.appendLog(`The data is restored, but ${fault}.`);

@@ -4,7 +4,7 @@ import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-e
 import type { ProcessWatcher, Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { LeaseRecipient } from "#agent/databases/engines/watchdog/messages.ts";
 import type { DataFiles } from "./data-files.ts";
-import type { Engine } from "./engine-interface.ts";
+import type { Engine, Login } from "./engine-interface.ts";
 import type { ShardingDriver } from "./sharding-interface.ts";
 import type { ImportDriver, SqlDumpDriver } from "./import-interface.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
@@ -44,6 +44,8 @@ export interface HostedEngine {
   readonly leaseRecipient: LeaseRecipient;
   /** Does the slow part of a primary's demotion while it still accepts writes. Absent if there is none. */
   readonly prepareSwitchover?: () => Promise<void>;
+  /** Logs in to this replica over the network as the application does, and reads from it. Rejects with the cause. */
+  readonly queryAs?: (login: Login, options: { readonly usesTls: boolean }) => Promise<void>;
   /** Absent if the engine has the trait `hasDumps`. */
   readonly archive?: ArchiveDriver;
   /** Null if the engine has no sharding. */

@@ -39,10 +39,16 @@ import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
+import type { HostedEngine } from "#agent/databases/engines/engine-hosting-interface.ts";
+import { assignmentOf } from "#shared/databases/ha/desired-replication-role.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import { replayLog } from "#agent/databases/backups/replay-log.ts";
 import type { ArchiveDriver } from "#agent/databases/engines/archive-interface.ts";
 
 const POLL_INTERVAL_MS = 500;
+const QUERY_MS_MAX = 30_000;
+/** After a failover, the replica that has loaded the backup may first have to sync. */
+const QUERY_AFTER_FAILOVER_MS_MAX = 600_000;
 const VERIFY_DIRECTORY = "open";
 const IMPORTED_FILE = "dump.rdb";
 const SPACE_CHECK_BYTES = 32 * 2 ** 20;
@@ -66,6 +72,7 @@ interface Fetched {
 
 export interface RestoreDeps extends RestoreSources {
   readonly neighbours: Pick<PeerDatabases, "statusOf">;
+  readonly openLogins: DecryptLogins;
 }
 
 interface Parts extends RestoreDeps {
@@ -76,6 +83,7 @@ interface Parts extends RestoreDeps {
   readonly loop: Pick<DatabaseLoop, "error">;
   readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
   readonly archive: ArchiveDriver | undefined;
+  readonly queryAs?: HostedEngine["queryAs"];
   readonly data: () => Promise<DataFiles>;
   readonly report: () => Promise<EngineReport | null>;
   readonly installed: () => Promise<string | null>;
@@ -131,7 +139,29 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
   }
   const copy = reinitializer.copies.findLast(({ reason }) => reason === RESTORE_REASON) ?? null;
   if (copy !== null) appendLog(`The replica's previous data is retained in ${copy.path}.`);
+  await requireUsable(task, parts);
   return { backup: id, copy: copy?.path ?? null };
+}
+
+/** Rejects unless the application's login can query the restored data. The agent may have yet to give it its password. */
+async function requireUsable({ params, signal, appendLog }: HostTask, parts: Parts): Promise<void> {
+  const { registry, clock, uuid, openLogins, queryAs, report } = parts;
+  const { user: login, replicaSet } =
+    assignmentOf(registry.state, uuid, openLogins)?.desiredState(uuid) ?? {};
+  if (!login || queryAs === undefined) return;
+  for (const startMs = clock.monotonicMs(); ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
+    try {
+      await queryAs(login, { usesTls: replicaSet?.tls !== undefined });
+      return appendLog(`The login ${login.name} has queried the restored data.`);
+    } catch (error) {
+      const isPrimary = (await report().catch(() => null))?.takesWrites === true;
+      if (clock.monotonicMs() - startMs < (isPrimary ? QUERY_MS_MAX : QUERY_AFTER_FAILOVER_MS_MAX)) continue;
+      throw new AppError("change_refused", {
+        what: `confirm the restore of ${(params as RestoreParams).backup}`,
+        reason: `the data is replaced, but the login ${login.name} cannot query it: ${errorMessage(error)}; if that lasts, restore another backup or an earlier time`,
+      });
+    }
+  }
 }
 
 /** Downloads, verifies and stages a backup. Rejects, leaving the data unchanged, if it cannot be restored here. */

@@ -68,9 +68,11 @@ export function overdueOutcome(
       );
     case RESTORE_TASK:
       if (primary?.restore?.job !== job) return null;
-      return takesWrites(primary)
-        ? { ok: true, result: { backup: params["backup"], copy: null } }
-        : unconfirmed("the restore is committed, and continues on that host");
+      return unconfirmed(
+        takesWrites(primary)
+          ? "the data is restored, but the application's login has not queried it"
+          : "the restore is committed, and continues on that host",
+      );
     default:
       return null;
   }

@@ -145,6 +145,35 @@ test.runIf(HAS_TOOLS)(
 );
 
 test.runIf(HAS_TOOLS)(
+  "a dropped database is restored, and a restore that the application cannot query fails",
+  async () => {
+    await using stack = new AsyncDisposableStack();
+    const { run, read, write, connect, host } = await startShop(stack);
+    const { user, password, port }: DatabaseAccess = JSON.parse(
+      await run("muster databases show shop --json"),
+    );
+    const psql = `PGPASSWORD=${password} psql -X -h ${host.address} -p ${port} -U ${user} postgres -c`;
+    const restore = (at: string) => run(`muster databases restore shop --at ${at} --force`);
+    // No transaction has ended between the backup and this time.
+    const empty = new Date().toISOString();
+    const written = await write("kept");
+    await run(`${psql} 'DROP DATABASE shop WITH (FORCE)'`);
+    await restore(written);
+    expect(await read()).toBe("kept");
+    await restore(empty);
+    await using session = await connect();
+    expect((await session.client.query("SELECT FROM pg_stat_user_tables")).rowCount).toBe(0);
+
+    await run("muster databases backup shop");
+    await run(`${psql} 'REVOKE CONNECT ON DATABASE shop FROM shop, PUBLIC'`);
+    await expect(run("muster databases restore shop --force")).rejects.toThrow(
+      /the login shop cannot query it: permission denied for database/,
+    );
+  },
+  900_000,
+);
+
+test.runIf(HAS_TOOLS)(
   "an unreachable bucket is an issue, then a gap, and its return brings a new backup",
   async () => {
     await using stack = new AsyncDisposableStack();

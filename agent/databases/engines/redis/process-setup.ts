@@ -16,6 +16,8 @@ import { isLoopback } from "#agent/databases/engines/address.ts";
 import { redisFiles, removeUnfinishedFiles } from "./data-files.ts";
 import { redisPrograms } from "./binary-names.ts";
 import { logicalDatabasesOf } from "#shared/databases/engines/redis/start-options.ts";
+import { withOwnAccess } from "./connection-credentials.ts";
+import { queryRedisAs } from "./query-as.ts";
 import { describeDump } from "./rdb-header.ts";
 import { probeQuietSource } from "./source-final-position.ts";
 import { probeSource, readSourceSettings } from "./source-probe.ts";
@@ -128,6 +130,10 @@ async function hostRedis(
     clearUpstream: () => driver.clearUpstream(base, program, localState),
     startWatchdog: () => watchdog.start(),
     leaseRecipient: { engine: "redis", leaseFile: watchdog.leaseFile },
+    queryAs: async (login) => {
+      await ownership.checkSocket();
+      await queryRedisAs(login, endpoint, withOwnAccess(await loadAccess(), await localState.read()));
+    },
     sharding: null,
     completeUpgrade: null,
   };

@@ -13,6 +13,8 @@ import type {
 } from "#agent/databases/engines/engine-hosting-interface.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
 import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
+import { AdminConsole } from "./admin-console.ts";
+import { queryTarantoolAs } from "./query-as.ts";
 import { consoleChannel } from "./control-channel.ts";
 import { tarantoolFiles } from "./data-files.ts";
 import { INIT_FILE, TarantoolEngine } from "./driver.ts";
@@ -76,9 +78,10 @@ async function hostTarantool(
     adminSocket,
     locate,
   });
+  const address = `${hostInUrl(listen.address)}:${listen.port}`;
   const engine = new TarantoolEngine(channel, {
     uuid,
-    listen: `${hostInUrl(listen.address)}:${listen.port}`,
+    listen: address,
     hostMemoryBytes: totalmem(),
     isSupervised: managed,
   });
@@ -92,6 +95,10 @@ async function hostTarantool(
     clearUpstream: async () => {},
     startWatchdog: () => {},
     leaseRecipient: { engine: "tarantool", workDir },
+    queryAs: async (login) => {
+      if (managed && command === null) await console.check();
+      await queryTarantoolAs(login, address, new AdminConsole(clock, adminSocket, locate));
+    },
     sharding: engine,
     completeUpgrade: () => engine.completeUpgrade(),
   };

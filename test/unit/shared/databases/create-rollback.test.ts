@@ -152,5 +152,5 @@ test("a timed-out task gets its outcome from the registry state", () => {
   expect(outcome(SWITCHOVER_TASK)).toContain("a new primary is being chosen");
   grant();
   log.must({ type: "master.writes", ...primary() });
-  expect(outcome(RESTORE_TASK)).toContain('"ok":true');
+  expect(outcome(RESTORE_TASK)).toMatch(/"ok":false.*login has not queried it/);
 });

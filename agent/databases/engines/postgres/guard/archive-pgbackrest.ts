@@ -5,6 +5,7 @@ import { Check } from "typebox/schema";
 
 import type { Installation } from "#agent/databases/engines/postgres/installations.ts";
 import { firstProgram } from "#agent/host/programs/find-program.ts";
+import { parseLsn } from "#shared/databases/engines/postgres/timelines.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { DATA_DIRECTORY } from "./messages.ts";
 import { startProgram } from "./programs.ts";
@@ -38,10 +39,11 @@ export async function findPgBackRest(): Promise<string> {
 
 const Backup = {
   type: "object",
-  required: ["label", "archive", "error"],
+  required: ["label", "archive", "lsn", "error"],
   properties: {
     label: { type: "string" },
     archive: { type: "object", required: ["stop"], properties: { stop: { type: "string" } } },
+    lsn: { type: "object", required: ["stop"], properties: { stop: { type: "string" } } },
     error: { type: "boolean" },
     "error-list": { type: "array", items: { type: "string" } },
   },
@@ -56,6 +58,8 @@ const Info = {
 export interface BackupInfo {
   /** The WAL segment in which the backup ends. */
   readonly lastSegment: string;
+  /** The LSN from which on its data is consistent. */
+  readonly endLsn: number;
   /** The files with invalid pages. */
   readonly damagedFiles: readonly string[];
 }
@@ -79,10 +83,10 @@ export async function readBackupInfo(repository: Repository): Promise<BackupInfo
     if (backup === undefined) throw new Error("pgBackRest has not recorded its backup");
     return backup;
   };
-  const { label, archive, error } = await read();
+  const { label, archive, lsn, error } = await read();
   // Only the details of one backup name the files.
   const damagedFiles = error ? ((await read(`--set=${label}`))["error-list"] ?? [DATA_DIRECTORY]) : [];
-  return { lastSegment: archive.stop, damagedFiles };
+  return { lastSegment: archive.stop, endLsn: parseLsn(lsn.stop), damagedFiles };
 }
 
 async function outputOf(

@@ -16,6 +16,7 @@ import { readSettings } from "./config-files.ts";
 import { adoptHistory } from "./data-directory.ts";
 import { ACCESS_FILE, DATA_DIRECTORY } from "./messages.ts";
 import { errorIn, startProgram } from "./programs.ts";
+import { recoveryTargetAt } from "./recovery-target.ts";
 
 const POLL_MS = 100;
 const OUTPUT_CHARS_MAX = 16 * 1024;
@@ -68,7 +69,8 @@ export async function recover(
     restore_command: `${fetch.map(quoteInCommand).join(" ")} %f "%p"`,
     // The search for the latest timeline would end at the first number that is missing.
     recovery_target_timeline: history.ancestors.length === 0 ? "current" : String(history.timeline),
-    ...("atMs" in stop && { recovery_target_time: new Date(stop.atMs).toISOString().replace("Z", "+00") }),
+    ...("atMs" in stop &&
+      (await recoveryTargetAt(stop.atMs, repository, { history, scratch: join(directory, "wal") }))),
   };
   await runUntilPromoted(installation, settings, signal);
   // PostgreSQL takes WAL that it cannot read for the end.
