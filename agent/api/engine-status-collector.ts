@@ -6,6 +6,7 @@ import type {
   EngineReports,
 } from "#agent/ports/database-engines.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { SlowestQueries } from "#shared/model/slowest-queries.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 
@@ -46,6 +47,10 @@ export class EngineStatusCollector {
       [...cfgs].map(async ([peer, own]) => errors.push(...(await reports.validate(peer, own)))),
     );
     return [...errors];
+  }
+
+  async slowestQueries(peer: MemberId, node: string): Promise<SlowestQueries> {
+    return (await this.#deps.reports.slowestQueries?.(peer, node)) ?? { queries: null };
   }
 
   async #settleWithTimeout(pending: readonly Promise<unknown>[]): Promise<void> {

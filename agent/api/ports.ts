@@ -2,7 +2,7 @@ import type { BackupHealth } from "#agent/ports/registry-backup.ts";
 import type { Bootstrap, Validation, YieldResult } from "#agent/ports/bootstrap.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
-import type { EngineCfg, EngineOptionsError } from "#agent/ports/database-engines.ts";
+import type { EngineCfg, EngineOptionsError, EngineReports } from "#agent/ports/database-engines.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Logins } from "#agent/ports/database-logins.ts";
@@ -122,7 +122,7 @@ export interface AgentInfo {
 }
 
 /** Live queries to hosts about their databases. */
-interface EngineQueries {
+interface EngineQueries extends Pick<EngineReports, "slowestQueries"> {
   /** Queries hosts in parallel with a short timeout, omitting unresponsive ones. Never rejects. */
   of(peers: Iterable<MemberId>): Promise<ReadonlyMap<MemberId, readonly EngineStatus[]>>;
   /** Returns the databases that would reject these options, and why. Changes nothing; times out like `of`. */

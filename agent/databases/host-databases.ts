@@ -390,7 +390,13 @@ export class Databases implements AsyncDisposable {
       Promise.all(
         running.filter(({ uuid }) => uuid === (node ?? uuid)).map((one) => one.status(this.#backups)),
       );
-    this.#stack.use(reports.serve(statuses, (cfgs) => collectOptionErrors(running, cfgs)));
+    const queries = async (node: string) => {
+      const setting = this.settingOf(node);
+      return (
+        (setting && (await DRIVERS[setting.engine].slowestQueries?.(clock, setting))) ?? { queries: null }
+      );
+    };
+    this.#stack.use(reports.serve(statuses, (cfgs) => collectOptionErrors(running, cfgs), queries));
     this.#stack.use(
       failsafeLeases.serve(async ({ node, ...serving }) => {
         return (await running.find(({ uuid }) => uuid === node)?.grantFailsafeLease(serving)) ?? false;

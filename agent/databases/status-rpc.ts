@@ -10,6 +10,7 @@ import type {
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { EngineStatus } from "#shared/model/engine-status.ts";
+import { SlowestQueries } from "#shared/model/slowest-queries.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
 /** Timeout for asking another host about its databases. Longer than that host's own timeout for querying them. */
@@ -29,12 +30,22 @@ const VALIDATE = defineRpc("engines.judge", "bulk", {
   onBadRequest: badRequest("cfgs", "has an unknown format"),
   onBadResponse: () => ({ faults: [] }),
 });
+const QUERIES = defineRpc("engines.slowest_queries", "bulk", {
+  request: Type.Object({ node: Type.String() }),
+  response: SlowestQueries,
+  onBadResponse: peerRefused("the host reported its queries in an unknown format"),
+});
 
 interface LocalHandlers {
   readonly reports: (node?: string) => Promise<readonly EngineStatus[]>;
   readonly validate: (cfgs: readonly EngineCfg[]) => Promise<readonly EngineOptionsError[]>;
+  readonly queries: (node: string) => Promise<SlowestQueries>;
 }
-const NONE: LocalHandlers = { reports: async () => [], validate: async () => [] };
+const NONE: LocalHandlers = {
+  reports: async () => [],
+  validate: async () => [],
+  queries: async () => ({ queries: null }),
+};
 
 /** Mesh client and server for querying the status of a host's databases and validating their options. */
 export class MeshEngineReports implements EngineReports, EngineOptionsValidator {
@@ -44,14 +55,19 @@ export class MeshEngineReports implements EngineReports, EngineOptionsValidator 
   constructor({ transport }: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> }) {
     this.#transport = transport;
     REPORT.handle(transport, async ({ node }) => ({ engines: await this.#local.reports(node) }));
+    QUERIES.handle(transport, ({ node }) => this.#local.queries(node));
     VALIDATE.handle(transport, async ({ cfgs }) => {
       const faults = await this.#local.validate(cfgs);
       return { faults: faults.map(({ uuid, reason }) => ({ uuid, reason })) };
     });
   }
 
-  serve(reports: LocalHandlers["reports"], validate: LocalHandlers["validate"] = NONE.validate): Disposable {
-    this.#local = { reports, validate };
+  serve(
+    reports: LocalHandlers["reports"],
+    validate: LocalHandlers["validate"] = NONE.validate,
+    queries: LocalHandlers["queries"] = NONE.queries,
+  ): Disposable {
+    this.#local = { reports, validate, queries };
     return { [Symbol.dispose]: () => void (this.#local = NONE) };
   }
 
@@ -59,6 +75,11 @@ export class MeshEngineReports implements EngineReports, EngineOptionsValidator 
     if (peer === this.#transport.self) return this.#local.validate(cfgs);
     const request = { cfgs: cfgs.map(({ uuid, cfg }) => ({ uuid, cfg })) };
     return (await VALIDATE.call(this.#transport, peer, request, { timeoutMs: RESPONSE_MS_MAX })).faults;
+  }
+
+  slowestQueries(peer: MemberId, node: string): Promise<SlowestQueries> {
+    if (peer === this.#transport.self) return this.#local.queries(node);
+    return QUERIES.call(this.#transport, peer, { node }, { timeoutMs: RESPONSE_MS_MAX });
   }
 
   async of(peer: MemberId, node?: string): Promise<readonly EngineStatus[]> {

@@ -2,6 +2,7 @@ import type { SocketAddress } from "./listen-address.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RedisFile } from "#shared/lib/redis-credential-files.ts";
+import type { SlowestQueries } from "#shared/model/slowest-queries.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 
 /** Queries hosts for the status of their databases. */
@@ -11,6 +12,8 @@ export interface EngineReports {
    * Rejects with `AppError` on timeout.
    */
   of(peer: MemberId, node?: string): Promise<readonly EngineStatus[]>;
+  /** They are in no status, which every user may read. Rejects if the host or the replica does not respond. */
+  slowestQueries?(peer: MemberId, node: string): Promise<SlowestQueries>;
 }
 
 /** Operator-supplied options for a database. */

@@ -1,6 +1,7 @@
 import { Type } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME } from "#shared/registry/limits.ts";
+import { Locale } from "#shared/model/locales.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { DatabasePassword, LoginName, LoginRole } from "#shared/model/database-logins.ts";
 import { Sha256 } from "#shared/model/images.ts";
@@ -137,6 +138,12 @@ export const NewDatabase = Type.Object({
   extensions: Type.Optional(ExtensionList),
   version: Type.Optional(
     Type.Integer({ ...MajorVersion, description: "PostgreSQL only: the major version. Since 0.6.0." }),
+  ),
+  locale: Type.Optional(
+    Type.String({
+      ...Locale,
+      description: "PostgreSQL only: the order of text, such as en_US.UTF-8. Since 0.7.0.",
+    }),
   ),
   durability: Type.Optional(Durability),
   /** Proxy port on every host. Defaults to a free port. */
@@ -294,6 +301,8 @@ export const DatabaseAccess = Type.Object({
   /** PostgreSQL only: the disk space that each replica reserves, and the extensions that muster creates. */
   disk_bytes: Type.Optional(Type.Number()),
   extensions: Type.Optional(Type.Array(Type.String())),
+  /** PostgreSQL only. Since 0.7.0. */
+  locale: Type.Optional(Type.String()),
   promise: Type.Enum(["fast", "safe"]),
   /** Number of set members that the cluster maintains automatically; null if the operator manages them. */
   copies: Nullable(Type.Integer()),

@@ -27,6 +27,7 @@ import { CLUSTER_SETTINGS } from "./native-api.ts";
 import { RebalancerOptions, ShardingRole, ShardWeight } from "#shared/model/sharding.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { DEFAULT_ENGINE, EngineKind } from "#shared/model/engine-kinds.ts";
+import { Locale } from "#shared/model/locales.ts";
 import { Extensions, MajorVersion } from "#shared/model/storage-fields.ts";
 
 // The file of `muster apply` and `muster export`: docs/reference/MANIFEST.md.
@@ -103,6 +104,10 @@ const DatabaseSpec = fields({
   version: about(
     MajorVersion,
     "PostgreSQL only: the major version. Default: the newest that enough hosts have. Cannot be changed.",
+  ),
+  locale: about(
+    Locale,
+    "PostgreSQL only: the order of text. Default: that of an imported dump, else C.UTF-8. Cannot be changed.",
   ),
   port: about(
     Port,

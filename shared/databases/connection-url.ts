@@ -9,10 +9,13 @@ import { wasRecovered } from "#shared/registry/queries/awaited-data.ts";
 import { databaseNamed } from "#shared/registry/queries/databases.ts";
 import { percentDecoded } from "#shared/lib/percent-decoded.ts";
 
+const NO_TLS_QUERY = "?sslmode=disable";
+
 interface Login {
   readonly user: string | null;
   readonly password: string | null;
-  readonly isSecure: boolean;
+  /** Null: the client may choose. */
+  readonly isSecure: boolean | null;
 }
 
 export function connectionUrlOf(
@@ -26,7 +29,9 @@ export function connectionUrlOf(
   const scheme = urlSchemes === null ? "" : `${urlSchemes[isSecure ? "tls" : "plain"]}://`;
   const dbname = dbnameOf(engine, user);
   const path = dbname === null ? "" : `/${encodeURIComponent(dbname)}`;
-  return `${scheme}${login}${address}${path}${(isSecure && relayedTls?.urlQuery) || ""}`;
+  // Go's lib/pq requires TLS unless the URL rules it out, and no value for "either" suits all clients.
+  const query = relayedTls === null || isSecure === null ? "" : isSecure ? relayedTls.urlQuery : NO_TLS_QUERY;
+  return `${scheme}${login}${address}${path}${query}`;
 }
 
 /** Returns the database that all logins name within the server, or null if the engine has none. */
@@ -62,8 +67,8 @@ export function proxyAccessOf(
   } = database;
   if (port === null || node === undefined) return null;
   const [user = null, password = null] = openLogins(node).user?.split(/:(.*)/s) ?? [];
-  // The proxy is on the caller's own host, so TLS is used only where it is required.
-  const isSecure = tls === "required";
+  // The proxy is on the caller's own host, so the URL asks for TLS only where it is required.
+  const isSecure = tls === "optional" ? null : tls === "required";
   const url = connectionUrlOf(engine, `${hostInUrl(address)}:${port}`, { user, password, isSecure });
   const dbname = dbnameOf(engine, user) ?? "";
   return { engine, url, host: address, port, user: user ?? "", password: password ?? "", dbname };

@@ -7,6 +7,7 @@ import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
+import { accessIssues } from "./database-access.ts";
 import { damageIssues } from "./database-damage.ts";
 import { observedSets, type ReplicaInfo, type SetInfo } from "./database-observations.ts";
 import { storageIssues } from "./database-storage.ts";
@@ -29,6 +30,7 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
       return [
         ...(outage === null ? failoverIssues(context, setInfo) : [outage]),
         ...replicaIssues(context, setInfo, outage === null),
+        ...accessIssues(setInfo),
         ...damageIssues(setInfo),
         ...storageIssues(setInfo),
         ...ignoredOptionIssues(setInfo),

@@ -12,6 +12,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
+import { detectAccessIssues } from "./database-access.ts";
 import { detectDamage } from "./database-damage.ts";
 import { detectStorageIssues } from "./database-storage.ts";
 import { expiryOf } from "./expiry.ts";
@@ -138,6 +139,8 @@ export function detectDatabaseIssues(
     const seen: IssueObservation[] = fault === null ? [] : [{ ...fault, of }];
     if (status.report !== null)
       seen.push(...detectStorageIssues(registry, status.report).map((one) => ({ ...one, of })));
+    if (status.report !== null)
+      seen.push(...detectAccessIssues(status.report).map((one) => ({ ...one, of })));
     seen.push(...detectDamage(status, now));
     const newestMs = backup?.newestMs ?? manualBackups?.get(set.uuid) ?? null;
     const since = newestMs === null ? {} : { since: newestMs };

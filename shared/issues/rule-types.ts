@@ -27,6 +27,8 @@ export const ISSUE_KINDS = {
   database_lost: "critical",
   database_no_writer: "critical",
   database_unreachable: "critical",
+  database_dropped: "critical",
+  database_connections_full: "critical",
   database_full: "critical",
   database_damaged: "critical",
   sharding_not_bootstrapped: "critical",

@@ -172,6 +172,10 @@ const CommonReport = Type.Object({
   ),
   requestsPerSecond: Type.Number(),
   connections: Type.Number(),
+  /** How many connections the application may have. Absent if the engine does not report it. */
+  connectionLimit: Type.Optional(Type.Number()),
+  /** Set if the server no longer has the database that the application's URL names. */
+  isDropped: Type.Optional(Type.Literal(true)),
   uptimeS: Type.Number(),
   replication: Type.Array(ReplicationLink, { maxItems: 64 }),
 });

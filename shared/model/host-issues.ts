@@ -51,6 +51,8 @@ export type HostIssueKind =
   | "database_lagging"
   | "database_outgrown"
   | "database_wraparound"
+  | "database_dropped"
+  | "database_connections_full"
   | "database_backup_late"
   | "database_backup_failed"
   | "sharding_no_application"

@@ -8,6 +8,8 @@ export const POSTGRES_OPTIONS = {
   extensions: "muster.extensions",
   /** The major version of the data. */
   version: "muster.version",
+  /** The order of text, if it was chosen or imported. See `Locale`. */
+  locale: "muster.locale",
   /** The collation that the indexes were built with. See `EngineInstallation`. */
   collation: "muster.collation",
 } as const;
@@ -21,15 +23,18 @@ interface PostgresOptions {
   readonly extensions: readonly string[];
   /** Null: the host's default. */
   readonly major: number | null;
+  /** Null: the default. */
+  readonly locale: string | null;
 }
 
 export function postgresOptionsOf(cfg: Readonly<Record<string, unknown>>): PostgresOptions {
-  const { memory, disk, extensions, version } = POSTGRES_OPTIONS;
+  const { memory, disk, extensions, version, locale } = POSTGRES_OPTIONS;
   const names = cfg[extensions];
   return {
     memoryBytes: parseMemorySize(cfg[memory]) ?? POSTGRES_MEMORY_BYTES,
     diskBytes: parseMemorySize(cfg[disk]) ?? POSTGRES_DISK_BYTES,
     extensions: typeof names === "string" ? names.split(",").filter((name) => name !== "") : [],
     major: Number(cfg[version]) || null,
+    locale: typeof cfg[locale] === "string" ? cfg[locale] : null,
   };
 }

@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { ENGINES, EngineKind } from "./engine-kinds.ts";
+import { canonicalLocale, isKnownLocale, Locale } from "./locales.ts";
 import { parseMemorySize } from "./memory-size.ts";
 import { Nullable } from "./nullable.ts";
 import { POSTGRES_DISK_BYTES, POSTGRES_OPTIONS, postgresOptionsOf } from "./postgres-options.ts";
@@ -32,6 +33,7 @@ export const StorageFields = Type.Object({
   extensions: Type.Optional(Extensions),
   /** The major version of the data. */
   version: Type.Optional(MajorVersion),
+  locale: Type.Optional(Locale),
   /** Muster records it from the hosts. */
   collation: Type.Optional(Collation),
 });
@@ -41,6 +43,7 @@ const OWN_OPTIONS: readonly string[] = [
   POSTGRES_OPTIONS.disk,
   POSTGRES_OPTIONS.extensions,
   POSTGRES_OPTIONS.version,
+  POSTGRES_OPTIONS.locale,
   POSTGRES_OPTIONS.collation,
 ];
 
@@ -49,6 +52,7 @@ export function storageFieldsIn({
   disk,
   extensions,
   version,
+  locale,
   collation,
 }: {
   readonly [Field in keyof StorageFields]?: StorageFields[Field] | undefined;
@@ -57,16 +61,18 @@ export function storageFieldsIn({
     ...(disk !== undefined && { disk }),
     ...(extensions !== undefined && { extensions: [...new Set(extensions)] }),
     ...(version !== undefined && { version }),
+    ...(locale !== undefined && { locale: canonicalLocale(locale) }),
     ...(collation !== undefined && { collation }),
   };
 }
 
 /** Returns the engine options that store the fields. Null resets one. */
-export function optionsOfStorage({ disk, extensions, version, collation }: StorageFields): Options {
+export function optionsOfStorage({ disk, extensions, version, locale, collation }: StorageFields): Options {
   return {
     ...(disk !== undefined && { [POSTGRES_OPTIONS.disk]: disk }),
     ...(extensions !== undefined && { [POSTGRES_OPTIONS.extensions]: extensions.join(",") || null }),
     ...(version !== undefined && { [POSTGRES_OPTIONS.version]: version }),
+    ...(locale !== undefined && { [POSTGRES_OPTIONS.locale]: locale }),
     ...(collation !== undefined && { [POSTGRES_OPTIONS.collation]: collation }),
   };
 }
@@ -77,13 +83,14 @@ export function splitStorage(
   stored: Options,
 ): { readonly storage: StorageFields; readonly options: Options } {
   if (!ENGINES[engine].hasStorageFields) return { storage: {}, options: stored };
-  const { extensions, major } = postgresOptionsOf(stored);
+  const { extensions, major, locale } = postgresOptionsOf(stored);
   const collation = stored[POSTGRES_OPTIONS.collation];
   return {
     storage: storageFieldsIn({
       disk: parseMemorySize(stored[POSTGRES_OPTIONS.disk]) ?? undefined,
       extensions: extensions.length === 0 ? undefined : [...extensions],
       version: major ?? undefined,
+      locale: locale ?? undefined,
       collation: typeof collation === "string" ? collation : undefined,
     }),
     options: Object.fromEntries(Object.entries(stored).filter(([name]) => !OWN_OPTIONS.includes(name))),
@@ -107,7 +114,9 @@ export function refusedFieldOf(
   options: Options = {},
 ): RefusedField | null {
   if (!ENGINES[engine].hasStorageFields) {
-    const field = (["disk", "extensions", "version"] as const).find((name) => fields[name] !== undefined);
+    const field = (["disk", "extensions", "version", "locale"] as const).find(
+      (name) => fields[name] !== undefined,
+    );
     const engines = EngineKind.enum.filter((kind) => ENGINES[kind].hasStorageFields).join(" or ");
     return field === undefined ? null : { field, rule: `needs the engine ${engines}, not ${engine}` };
   }
@@ -115,11 +124,13 @@ export function refusedFieldOf(
     return { field: "disk", rule: `must be at least ${DISK_MIB_MIN}M` };
   if ((fields.memory ?? Infinity) < MEMORY_MIB_MIN * MIB)
     return { field: "memory", rule: `must be at least ${MEMORY_MIB_MIN}M` };
+  if (fields.locale !== undefined && !isKnownLocale(fields.locale))
+    return { field: "locale", rule: "names no known language; use a value such as en_US.UTF-8" };
   const own = Object.keys(options).find((name) => /^muster\./i.test(name));
   if (own === undefined) return null;
   return {
     field: "options",
-    rule: `cannot contain ${own}; memory, disk, extensions and version are fields of the database`,
+    rule: `cannot contain ${own}; memory, disk, extensions, version and locale are fields of the database`,
   };
 }
 

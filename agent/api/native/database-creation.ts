@@ -5,6 +5,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
 import type { NewDatabase } from "#shared/contract/databases.ts";
 import { parseSourceUrl } from "#shared/databases/connection-url.ts";
+import { requireLevelForLocale } from "#shared/databases/level-6/locale-support.ts";
 import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
@@ -60,6 +61,7 @@ export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) =>
       if (backup === null && body.at !== undefined)
         throw invalid("at", "needs from, with a database or a backup");
       const base = setSpecOf(queries, { ...body, ...(sql && { engine: sql.engine }) }, backup);
+      requireLevelForLocale(queries.registry, base);
       if (importsRdb && !ENGINES[base.engine].hasRdbFormat)
         throw invalid("engine", "must be redis for data from a Redis");
       const encrypt = (login: string, id = "") =>

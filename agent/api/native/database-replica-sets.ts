@@ -137,11 +137,12 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, deps, app) =>
 /** Returns a request's storage fields as jobs have them. Throws `bad_request` unless they suit the engine. */
 export function requireStorageFields(
   engine: EngineKind,
-  body: Pick<Type.Static<typeof DatabaseChange>, "memory_mb" | "disk_mb" | "extensions" | "options">,
+  body: Pick<Type.Static<typeof DatabaseChange>, "memory_mb" | "disk_mb" | "extensions" | "options"> &
+    Pick<StorageFields, "locale">,
   version?: number,
 ): StorageFields {
-  const { memory_mb: memory = null, disk_mb: disk, extensions, options } = body;
-  const storage = storageFieldsIn({ disk: disk && disk * MIB, extensions, version });
+  const { memory_mb: memory = null, disk_mb: disk, extensions, locale, options } = body;
+  const storage = storageFieldsIn({ disk: disk && disk * MIB, extensions, version, locale });
   const refusal = refusedFieldOf(engine, { ...storage, memory: memory && memory * MIB }, options);
   if (refusal !== null) throw new AppError("bad_request", refusal);
   return storage;

@@ -16,6 +16,7 @@ import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
 import { syncStatusOf } from "#shared/databases/sync-status.ts";
 import { shardsOf, weightOf } from "#shared/registry/queries/sharding.ts";
 import { hostnameOfNode, type Database } from "#shared/registry/queries/databases.ts";
+import { DEFAULT_LOCALE } from "#shared/model/locales.ts";
 import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
 
 type NodeView = DatabaseAccess["nodes"][number];
@@ -117,7 +118,10 @@ export async function databaseView(
     promise: durability,
     copies: database.isManaged ? database.replicaCount : null,
     nodes,
-    writes: writesOf(nodes, refusal, queries.status().quorum),
+    writes:
+      primaryReport?.isDropped === true
+        ? { state: "refused", reason: "it was dropped or renamed with SQL; `muster status` has the remedies" }
+        : writesOf(nodes, refusal, queries.status().quorum),
     no_failover: failoverGapOf(registry, set, queries.status().config.voters.length)?.reason ?? null,
     ...shardingView(registry, set),
     ...(traitsOf(engine)?.hasStorageFields === true && storageView(first?.cfg ?? {})),
@@ -171,9 +175,11 @@ export async function databaseView(
   };
 }
 
-function storageView(cfg: RegisteredNode["cfg"]): Pick<DatabaseAccess, "disk_bytes" | "extensions"> {
-  const { diskBytes, extensions } = postgresOptionsOf(cfg);
-  return { disk_bytes: diskBytes, extensions: [...extensions] };
+function storageView(
+  cfg: RegisteredNode["cfg"],
+): Pick<DatabaseAccess, "disk_bytes" | "extensions" | "locale"> {
+  const { diskBytes, extensions, locale } = postgresOptionsOf(cfg);
+  return { disk_bytes: diskBytes, extensions: [...extensions], locale: locale ?? DEFAULT_LOCALE };
 }
 
 /** A database without an explicit role can be a shard only while sharding is on. */

@@ -14,6 +14,7 @@ import { clusterRoutes } from "./cluster.ts";
 import { consoleRoutes } from "./consoles.ts";
 import { databaseCreationRoutes } from "./database-creation.ts";
 import { databaseLoginRoutes } from "./database-logins.ts";
+import { databaseSessionRoutes } from "./database-sessions.ts";
 import { databaseSetRoutes } from "./database-replica-sets.ts";
 import { databaseRoutes } from "./database-list-and-backups.ts";
 import { eventRoutes } from "./change-event-route.ts";
@@ -102,6 +103,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(revocationRoutes, options);
   await app.register(databaseCreationRoutes, options);
   await app.register(databaseSetRoutes, options);
+  await app.register(databaseSessionRoutes, options);
   await app.register(databaseLoginRoutes, options);
   await app.register(databaseRoutes, options);
   await app.register(metricsRoutes, options);

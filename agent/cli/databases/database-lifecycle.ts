@@ -27,6 +27,7 @@ import { DATABASE_HELP, fetchDatabaseAccess, isDumpFile, uploadDump } from "./da
 import { chosenPassword } from "./database-logins.ts";
 import { formatDatabase } from "./format-database.ts";
 import { momentOption } from "./parse-moment.ts";
+import { formatWithQueries, withSlowestQueries } from "./slowest-queries.ts";
 
 const SETTLE_POLLS_MAX = 20;
 const POLL_INTERVAL_MS = 300;
@@ -47,6 +48,7 @@ interface Settings {
 interface CreateOptions extends Settings, NewPassword {
   readonly engine?: string;
   readonly engineVersion?: number;
+  readonly locale?: string;
   readonly from?: string;
   readonly at?: number | "latest";
   readonly fromPasswordFile?: string;
@@ -95,6 +97,10 @@ export function databaseLifecycleCommands(databases: Command): void {
     .option("--disk <size>", "disk space that each replica of a PostgreSQL reserves (default: 2G)")
     .option("--extensions <names>", "PostgreSQL extensions to create, separated by commas")
     .option(
+      "--locale <name>",
+      "how a PostgreSQL sorts text, such as en_US.UTF-8 (default: as in --from, else C.UTF-8)",
+    )
+    .option(
       "--durability <mode>",
       "`fast` acknowledges writes immediately, `safe` only after they are replicated (default: safe; fast for a cache that evicts any key)",
     )
@@ -127,6 +133,7 @@ export function databaseLifecycleCommands(databases: Command): void {
           at: options.at,
           engine,
           version: options.engineVersion,
+          locale: options.locale,
           password,
           ...data,
         },
@@ -159,8 +166,9 @@ export function databaseLifecycleCommands(databases: Command): void {
   clientCommand(databases, "show", "show a database's primary, replicas and connection details")
     .argument("<name>", DATABASE_HELP)
     .action(async (name: string, options: ConnectionOptions) => {
-      const access = await fetchDatabaseAccess(await targetOf(options), name);
-      print(options, access, () => formatDatabase(access, Date.now()));
+      const target = await targetOf(options);
+      const access = await withSlowestQueries(target, await fetchDatabaseAccess(target, name));
+      print(options, access, () => formatWithQueries(access, Date.now()));
     });
 
   clientCommand(databases, "scale", "change the number of replicas of a database")

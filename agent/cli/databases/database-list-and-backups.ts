@@ -31,6 +31,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
 import { databaseLifecycleCommands } from "./database-lifecycle.ts";
 import { databaseLoginCommands } from "./database-logins.ts";
+import { databasePsqlCommand } from "./database-psql.ts";
 import { momentOption } from "./parse-moment.ts";
 
 type Moment = number | "latest";
@@ -73,7 +74,10 @@ export function databaseCommands(program: Command): void {
       const job = await runJob(target, nativeRequest("POST /databases/:node/export", { node: uuid }));
       const [{ checksum = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { checksum?: string }[];
       await downloadImageFile(target, checksum, file);
-      print(options, { file, sha256: checksum }, () => escapeControls(`exported ${name} to ${file}`));
+      const notes = job.log.map((line) => line.text);
+      print(options, { file, sha256: checksum, ...(notes.length > 0 && { notes }) }, () =>
+        [...notes, `exported ${name} to ${file}`].map(escapeControls).join("\n"),
+      );
     });
 
   clientCommand(
@@ -144,6 +148,7 @@ export function databaseCommands(program: Command): void {
 
   databaseLifecycleCommands(databases);
   databaseLoginCommands(databases);
+  databasePsqlCommand(databases);
 }
 
 async function resolveDatabaseOrNode(

@@ -106,7 +106,7 @@ function shardingRows({ sharding = "none", weight }: DatabaseAccess): (readonly 
 }
 
 function storageRows(
-  { disk_bytes: reserved, extensions = [] }: DatabaseAccess,
+  { disk_bytes: reserved, extensions = [], locale }: DatabaseAccess,
   primary: DatabaseNode | undefined,
 ): (readonly [string, string])[] {
   if (reserved === undefined) return [];
@@ -114,6 +114,7 @@ function storageRows(
   const used = wal === undefined ? "" : `, ${bytes(data)} of data and ${bytes(wal)} of WAL`;
   return [
     ["disk", `${bytes(reserved)} reserved${used}`],
+    ...(locale === undefined ? [] : [["locale", locale] as const]),
     ...(extensions.length === 0 ? [] : [["extensions", extensions.join(", ")] as const]),
   ];
 }

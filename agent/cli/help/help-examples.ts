@@ -22,6 +22,7 @@ muster databases logins list shop
 muster databases logins add shop grafana --role monitoring
 muster databases logins rotate shop --grace 12h
 muster databases logins remove shop grafana
+muster databases psql shop
 muster databases export shop shop.rdb
 muster databases backup shop
 muster databases backups

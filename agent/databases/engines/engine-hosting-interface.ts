@@ -4,12 +4,13 @@ import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-e
 import type { ProcessWatcher, Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { LeaseRecipient } from "#agent/databases/engines/watchdog/messages.ts";
 import type { DataFiles } from "./data-files.ts";
-import type { Engine, Login } from "./engine-interface.ts";
+import type { DesiredEngineState, Engine, Login } from "./engine-interface.ts";
 import type { ShardingDriver } from "./sharding-interface.ts";
 import type { ImportDriver, SqlDumpDriver } from "./import-interface.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { EngineInstallation } from "#shared/model/engine-installations.ts";
+import type { SlowestQueries } from "#shared/model/slowest-queries.ts";
 import type { ArchiveDriver } from "./archive-interface.ts";
 
 export interface HostingDeps {
@@ -51,7 +52,14 @@ export interface HostedEngine {
   /** Null if the engine has no sharding. */
   readonly sharding: ShardingDriver | null;
   /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */
-  readonly completeUpgrade: (() => Promise<void>) | null;
+  readonly completeUpgrade: ((upgrade: CompletedUpgrade) => Promise<void>) | null;
+}
+
+interface CompletedUpgrade {
+  /** Whether the replicas were restarted only for a change of their options. */
+  readonly isReconfiguration: boolean;
+  readonly desired: () => DesiredEngineState | undefined;
+  readonly appendLog: (line: string) => void;
 }
 
 /** The files of a full database dump, in a scratch directory. */
@@ -101,4 +109,6 @@ export interface EngineDriver {
   readonly imports: ImportDriver | null;
   /** Null where `EngineLogic.sqlDumps` is. */
   readonly sqlDumps: SqlDumpDriver | null;
+  /** Absent if the engine keeps no statistics of its queries. */
+  readonly slowestQueries?: (clock: Clock, setting: EngineSetting) => Promise<SlowestQueries>;
 }

@@ -32,24 +32,31 @@ export interface ServerToCopy {
   readonly authority: string | undefined;
 }
 
-export interface SqlImport {
-  readonly job: number;
-  readonly source: ServerToCopy | { readonly content: AsyncIterable<Buffer> };
-  /** The primary, at `HOST:PORT`, and the application's login. */
-  readonly target: { readonly address: string; readonly login: Login; readonly requiresTls: boolean };
+export interface SqlTransfer {
+  readonly clock: Clock;
+  /** The primary on this host, at `HOST:PORT`, with its engine options and the application's login. */
+  readonly target: {
+    readonly address: string;
+    readonly workDir: string;
+    readonly cfg: Readonly<Record<string, unknown>>;
+    readonly login: Login;
+    readonly requiresTls: boolean;
+  };
   /** An empty directory that only the agent can enter. */
   readonly scratch: string;
   readonly signal: AbortSignal;
   readonly appendLog: (line: string) => void;
 }
 
+export interface SqlImport extends SqlTransfer {
+  readonly job: number;
+  readonly source: ServerToCopy | { readonly content: AsyncIterable<Buffer> };
+}
+
 /** Moves data as SQL dumps, through a running primary. Rejections are for the operator. */
 export interface SqlDumpDriver {
-  /** Loads all of a dump into an empty database, or nothing. Idempotent for one job. */
-  readonly load: (request: SqlImport) => Promise<void>;
-  /** Yields a consistent dump of the application's data. */
-  readonly save: (
-    replica: { readonly workDir: string; readonly login: Login },
-    signal: AbortSignal,
-  ) => AsyncIterable<Buffer>;
+  /** Loads all of a dump into an empty database, or nothing. Idempotent for one job. Returns the data's locale. */
+  readonly load: (request: SqlImport) => Promise<{ readonly locale: string }>;
+  /** Dumps the application's data into the scratch directory. Returns the file's path. */
+  readonly save: (request: SqlTransfer) => Promise<string>;
 }

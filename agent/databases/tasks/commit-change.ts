@@ -22,11 +22,19 @@ export interface ClearPatch extends Omit<DatabasePatch, "logins"> {
  */
 export async function commitChange(
   { registry, logins }: CommitDeps,
-  { job, signal }: HostTask,
+  task: HostTask,
   { logins: clear = [], ...fields }: ClearPatch,
 ): Promise<void> {
-  const encrypted = await Promise.all(clear.map((one) => encryptLogins(logins, one, signal)));
-  const patch: DatabasePatch = { ...fields, ...(encrypted.length > 0 && { logins: encrypted }) };
+  const encrypted = await Promise.all(clear.map((one) => encryptLogins(logins, one, task.signal)));
+  await commitPatch(registry, task, { ...fields, ...(encrypted.length > 0 && { logins: encrypted }) });
+}
+
+/** Like `commitChange`, for a change without logins in clear text. */
+export async function commitPatch(
+  registry: Pick<Registry, "state" | "submit">,
+  { job, signal }: HostTask,
+  patch: DatabasePatch,
+): Promise<void> {
   const id = String(job);
   signal.throwIfAborted();
   const expect = { topic: "jobs", id, version: versionOf(registry.state, "jobs", id) } as const;

@@ -1,15 +1,18 @@
 import { Value } from "typebox/value";
 
+import type { HostedEngine } from "#agent/databases/engines/engine-hosting-interface.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { canRead } from "#shared/databases/data-formats.ts";
+import { assignmentOf } from "#shared/databases/ha/desired-replication-role.ts";
 import { hasCaughtUp } from "#shared/databases/ha/readiness.ts";
 import { PROMOTION_MS, RETRY_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { readyMajorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { awaitOthers, readinessCheck, requireReady, type ReadinessParts } from "./await-ready.ts";
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
@@ -44,13 +47,20 @@ export async function runCompleteUpgradeTask(
     neighbours,
     report,
     completeUpgrade,
-  }: Parts & { readonly completeUpgrade: (() => Promise<void>) | null },
+    openLogins,
+  }: Parts & Pick<HostedEngine, "completeUpgrade"> & { readonly openLogins: DecryptLogins },
 ): Promise<null> {
   const own = await report();
   if (completeUpgrade === null || own?.takesWrites !== true) return null;
-  const { nodes = [] } = appliedSetOf(registry.state, String(params["node"])) ?? {};
+  const node = String(params["node"]);
+  const { nodes = [] } = appliedSetOf(registry.state, node) ?? {};
   const reports = await Promise.all(nodes.map(({ uuid }) => neighbours.reportOf(uuid)));
-  if (reports.every((other) => other === null || canRead(kind, other, own))) await completeUpgrade();
+  if (reports.every((other) => other === null || canRead(kind, other, own)))
+    await completeUpgrade({
+      isReconfiguration: params["reconfigure"] === true,
+      desired: () => assignmentOf(registry.state, node, openLogins)?.desiredState(node) ?? undefined,
+      appendLog,
+    });
   else appendLog("The data keeps its format, because a replica still runs an older version.");
   return null;
 }

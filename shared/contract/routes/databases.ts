@@ -16,6 +16,7 @@ import {
   SwitchoverRequest,
   UpgradeRequest,
 } from "#shared/contract/databases.ts";
+import { ConsoleAccess, SlowestQueries } from "#shared/contract/database-sessions.ts";
 import { ForceQuery } from "#shared/contract/dry-run.ts";
 
 const SetParams = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) });
@@ -58,4 +59,6 @@ export const DATABASE_ROUTES = {
   "POST /databases/sets/:set/cutover": { ...onSet, body: CutoverRequest },
   "DELETE /databases/sets/:set": { ...onSet, querystring: DropQuery },
   "GET /databases/sets/:set": { params: SetParams, response: { 200: DatabaseAccess } },
+  "GET /databases/sets/:set/console": { params: SetParams, response: { 200: ConsoleAccess } },
+  "GET /databases/sets/:set/queries": { params: SetParams, response: { 200: SlowestQueries } },
 };

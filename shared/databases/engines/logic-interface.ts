@@ -62,4 +62,6 @@ export interface EngineLogic {
   readonly restartOptionsIn: (options?: Options) => readonly RestartOption[];
   /** Null if the engine's data does not travel as SQL dumps. */
   readonly sqlDumps: SqlDumpLogic | null;
+  /** The login of `muster databases psql`, and a database that always exists. Absent if that command does not apply. */
+  readonly consoleLogin?: { readonly name: string; readonly fallbackDbname: string };
 }

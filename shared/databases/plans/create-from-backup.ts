@@ -4,6 +4,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
+import { DEFAULT_LOCALE } from "#shared/model/locales.ts";
+import { splitStorage } from "#shared/model/storage-fields.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
@@ -30,6 +32,7 @@ const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchr
 export function createFromBackup(state: Readonly<RegistryState>, request: SetSpec, backup: Backup): JobSpec {
   const { replicaset, name } = request;
   const { private_port: isChosen, ...spec } = request;
+  requireSameLocale(request, backup);
   const former = formerPort(state, name, backup);
   // A database that gets its former port back serves the same clients as before.
   const isPrivate = isChosen === true && (former === null || backup.settings?.isPortPrivate === true);
@@ -50,6 +53,15 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
     { what: "create_database", set: { ...set, saved_cfg: optionsFor(request, backup) }, restore },
     name,
   );
+}
+
+function requireSameLocale({ engine, locale = DEFAULT_LOCALE }: SetSpec, { settings }: Backup): void {
+  const { locale: saved = DEFAULT_LOCALE } = splitStorage(engine, settings?.options ?? {}).storage;
+  if (locale !== saved)
+    throw new AppError("bad_request", {
+      field: "locale",
+      rule: `must be the backup's, ${saved}; to change it, export the database and import the file`,
+    });
 }
 
 /** Returns the memory limit in bytes for a database created from a backup, or null for the engine's default. */

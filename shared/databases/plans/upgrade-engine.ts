@@ -108,7 +108,10 @@ export function upgradeSteps(
     };
     return { steps: [...steps, { do: "plan", order, timeout_ms: PLAN_MS_MAX }], log };
   }
-  const tasks = reachable.map(({ uuid: node, peer }) => ({ peer, params: { node } }));
+  const tasks = reachable.map(({ uuid: node, peer }) => ({
+    peer,
+    params: { node, ...(reconfigure && { reconfigure }) },
+  }));
   return {
     steps: [
       ...steps,

@@ -24,6 +24,8 @@ import {
   type Values,
 } from "#shared/manifest/section.ts";
 import { DEFAULT_ENGINE, ENGINES } from "#shared/model/engine-kinds.ts";
+import { DEFAULT_LOCALE } from "#shared/model/locales.ts";
+import { requireLevelForLocale } from "#shared/databases/level-6/locale-support.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { shardingFieldsIn } from "#shared/model/sharding.ts";
@@ -55,6 +57,7 @@ function fieldsOf(state: State, database: Database) {
     disk: sizeOf(storage.disk ?? null),
     extensions: storage.extensions ?? [],
     version: storage.version ?? null,
+    locale: storage.locale ?? null,
     // A manifest that names a port publishes it.
     port: database.isPortPrivate ? null : database.port,
     read_port: database.readPort,
@@ -94,6 +97,9 @@ function desiredOf(name: string, spec: DatabaseSpec, before: Fields | null): Fie
   const memory = spec.memory === undefined ? null : mibOf(spec.memory) * MIB;
   const refusal = refusedFieldOf(engine, { ...storage, memory }, options);
   if (refusal !== null) throw invalid([...path, refusal.field], refusal.rule);
+  if (before === null) requireLevelForLocale(state, storage);
+  else if (storage.locale !== undefined)
+    requireUnchanged([...path, "locale"], before.locale ?? DEFAULT_LOCALE, storage.locale);
   return {
     engine,
     replicas: spec.replicas ?? before?.replicas ?? null,
@@ -102,6 +108,7 @@ function desiredOf(name: string, spec: DatabaseSpec, before: Fields | null): Fie
     disk: sizeOf(storage.disk ?? null),
     extensions: storage.extensions ?? before?.extensions ?? [],
     version: spec.version ?? before?.version ?? null,
+    locale: before === null ? (storage.locale ?? null) : before.locale,
     port: spec.port ?? before?.port ?? null,
     read_port: spec.read_port ?? null,
     tls: spec.tls === "off" ? null : (spec.tls ?? before?.tls ?? null),

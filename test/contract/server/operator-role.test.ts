@@ -81,6 +81,8 @@ const ADMIN_READS = [
   "GET /clustering/v1/receivers/:id",
   "GET /clustering/v1/services",
   "GET /muster/v1/backup",
+  "GET /muster/v1/databases/sets/:set/console",
+  "GET /muster/v1/databases/sets/:set/queries",
   "GET /muster/v1/elastic-clusters/:id/logs",
   "GET /muster/v1/image-files/:checksum",
   "GET /muster/v1/local/services",

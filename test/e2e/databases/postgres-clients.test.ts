@@ -122,7 +122,39 @@ test("the proxy relays COPY, notifications and cancel requests, and the read por
   await vi.waitFor(async () => expect(await psql(reads, "SELECT count(*) FROM items")).toBe("200000"), LONG);
   await expect(psql(reads, "DELETE FROM items")).rejects.toThrow("read-only transaction");
   await cli.runJson("databases", "scale", "news", "1", "--yes");
-  await expect(psql(`${reads}?connect_timeout=2`, "SELECT")).rejects.toThrow("timeout expired");
+  await expect(psql(`${reads}&connect_timeout=2`, "SELECT")).rejects.toThrow("timeout expired");
+});
+
+test("an administrator gets a session, the slowest queries and an issue, while the connections are used up", async () => {
+  const [own] = agents as [AgentProcess];
+  const cli = new MusterCommand(own);
+  const flags = ["--engine", "postgres", "--replicas", "2", "--option", "max_connections=12"];
+  const url = urlAt(await cli.databases("create", "busy", ...flags), own);
+  const clients = [await connect(url), await connect(url), await connect(url), await connect(url)];
+  await clients[0]?.query('CREATE TABLE "t\u001B[2J" AS SELECT 7 AS a FROM pg_sleep(0.3)');
+  await clients[0]?.query('SELECT a, pg_sleep(0.3) FROM "t\u001B[2J"');
+  await expect(connect(url)).rejects.toThrow("too many connections");
+  const status = async () => (await cli.run("status")).out;
+  await vi.waitFor(async () => expect(await status()).toContain("busy has used up its 4 connections"), LONG);
+  const [remedy = ""] = /muster databases psql busy .*/.exec(await status()) ?? [];
+  expect(await runShellOn(own, remedy)).toMatch(/busy .* idle +\| +4/);
+  const session = mentioned("muster databases psql shop").replace("shop", "busy");
+  expect(await runShellOn(own, `echo 'SELECT current_user' | ${session} -- -At`)).toContain("busy");
+  await expect(runShellOn(own, `${session} -- -c 'TABLE pg_authid'`)).rejects.toThrow("permission denied");
+  for (const agent of agents) {
+    const { out } = await new MusterCommand(agent).run("databases", "show", "busy");
+    expect(out).toMatch(/SLOWEST QUERIES\n.*SELECT a, pg_sleep\(\$1\)/);
+    expect(out).not.toContain("\u001B");
+  }
+
+  for (const client of clients) await client.end();
+  await psql(url.replace("/busy?", "/postgres?"), "DROP DATABASE busy WITH (FORCE)");
+  await cli.runJson("databases", "switchover", "busy");
+  await vi.waitFor(async () => expect(await status()).toContain("busy was dropped or renamed"), LONG);
+  await expect(psql(url, "SELECT")).rejects.toThrow("does not exist");
+  await runShellOn(own, `${session} -- -d postgres -c 'CREATE DATABASE busy'`);
+  await vi.waitFor(async () => expect(await status()).not.toContain("busy was dropped"), LONG);
+  await cli.runJson("databases", "delete", "busy", "--no-backup", "--force");
 });
 
 // Skipped where .ci/setup has not installed the clients.

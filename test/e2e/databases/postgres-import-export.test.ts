@@ -91,6 +91,20 @@ describe.skipIf(installation === undefined)("moving a PostgreSQL's data", () => 
     await drop("empty");
   });
 
+  test("a dump's locale becomes the database's, in its manifest and its backups", async () => {
+    const file = join(directory, "sorted.sql");
+    await writeFile(file, "CREATE DATABASE old LOCALE 'sv_SE.utf8';\n\\c old\nCREATE TABLE t (a text);");
+    const flags = ["--engine", "postgres", "--replicas", "1"];
+    expect((await cli.databases("create", "sorted", ...flags, "--from", file)).locale).toBe("sv_SE.UTF-8");
+    expect(await typed("muster export")).toContain("locale: sv_SE.UTF-8");
+    await cli.runJson("databases", "backup", "sorted");
+    const { err } = await cli.run("databases", "create", "again", "--from", "sorted", "--locale", "C");
+    expect(err).toContain("must be the backup's, sv_SE.UTF-8");
+    expect((await cli.databases("create", "again", "--from", "sorted")).locale).toBe("sv_SE.UTF-8");
+    expect(await typed(`muster databases psql again -- -Atc "SELECT 'z' < 'ä', 'a' < 'B'"`)).toContain("t|t");
+    for (const name of ["sorted", "again"]) await drop(name);
+  });
+
   test("a failed import leaves no database, and no server on loopback is called", async () => {
     let calls = 0;
     await using server = createServer((socket) => ((calls += 1), socket.destroy())).listen(0, own.address);

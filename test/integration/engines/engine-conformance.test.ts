@@ -244,7 +244,11 @@ describe.each(KINDS)("%s, as the agent hosts it", (kind) => {
     expect(hosted.sharding !== null).toBe(traits.shards);
     expect(driver.imports !== null).toBe(traits.hasRdbFormat);
     expect(hosted.leaseRecipient.engine).toBe(kind);
-    await hosted.completeUpgrade?.();
+    await hosted.completeUpgrade?.({
+      isReconfiguration: false,
+      desired: () => undefined,
+      appendLog: () => {},
+    });
     // `engineSuite` lets leases expire without a watchdog, unless the harness can start one.
     const tested = await stack.use(await FIXTURES[kind].harness()).start();
     const { enforcement } = createLeaseHandlers(() => () => {}).handlers[kind];

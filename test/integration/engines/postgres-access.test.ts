@@ -6,6 +6,10 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import type { DesiredEngineState, Login } from "#agent/databases/engines/engine-interface.ts";
 import { storedTlsFiles } from "#agent/databases/engines/postgres/cluster-tls.ts";
+import { localSessions } from "#agent/databases/engines/postgres/open-session.ts";
+import { updateExtensions } from "#agent/databases/engines/postgres/update-extensions.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { consolePasswordOf } from "#agent/lib/console-password.ts";
 import type { RoleLogin } from "#shared/databases/desired-state.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { LoginRole } from "#shared/model/database-logins.ts";
@@ -18,7 +22,7 @@ import { LONG, PostgresSet, untilRead } from "./postgres-set-fixture.ts";
 // The logins and the TLS of real PostgreSQL servers.
 
 const REPLICATION = { name: "copier", password: "kept-by-the-copier" };
-const DENIED = /permission denied|must be/;
+const DENIED = /permission denied|must (?:be|have)/;
 const loginOf = (role: LoginRole, name: string = role): RoleLogin => ({ name, role, password: `of ${name}` });
 
 let stack: AsyncDisposableStack;
@@ -77,7 +81,11 @@ describe("logins", () => {
     expect(await monitor("SELECT count(*)::int FROM pg_stat_statements WHERE query ~ 'SCRAM-SHA'")).toBe(0);
     await admin("SET ROLE NONE");
     for (const any of [owner, admin, writer, reader, monitor])
-      for (const query of ["TABLE pg_authid", "SELECT pg_read_binary_file('PG_VERSION')", "CREATE ROLE more"])
+      for (const query of [
+        "TABLE pg_authid",
+        "SELECT pg_read_binary_file('PG_VERSION')",
+        "GRANT pg_read_server_files TO CURRENT_USER",
+      ])
         await expect(any(query)).rejects.toThrow(DENIED);
     await admin("SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity WHERE usename = 'read-only'");
     await expect(reader("SELECT")).rejects.toThrow();
@@ -169,13 +177,18 @@ describe("the owner", () => {
     expect(changed).toContain("extension pg_buffercache");
   });
 
-  test("leaves connections to the other replicas", async () => {
+  test("leaves connections to the other replicas, and to an administrator", async () => {
     const { one } = await startAlone();
     await expect(async () => {
       for (let count = 0; count < 100; count += 1) await sessionAt(one);
-    }).rejects.toThrow("too many connections for database");
+    }).rejects.toThrow("too many connections for role");
     const desired = { user: APPLICATION, replUser: REPLICATION, cfg: {}, replicaSet: null };
+    const password = consolePasswordOf(APPLICATION.password, REPLICATION.password);
+    expect(await (await sessionAt(one, { name: "muster%3Apsql", password }))("SELECT current_user")).toBe(
+      "shop",
+    );
     expect(await one.control.inspectPeer(one.self.address, desired)).toMatchObject({ isInRecovery: false });
+    expect(await one.engine.report()).toMatchObject({ connectionLimit: 92 });
   });
 
   test("has no function where an extension's script looks", async () => {
@@ -189,6 +202,189 @@ describe("the owner", () => {
     await owner("CREATE SCHEMA aside; ALTER FUNCTION mine SET SCHEMA aside");
     await withExtensions("xml2,earthdistance");
     expect(await owner("SELECT earth() > 0")).toBe(true);
+  });
+});
+
+describe("further databases and roles", () => {
+  test("a further database has the locale, the extensions and the readers of the main one", async () => {
+    const cfg = { [POSTGRES_OPTIONS.locale]: "en_US.UTF-8", [POSTGRES_OPTIONS.extensions]: "pg_buffercache" };
+    const { one, configure, owner } = await startAlone({ cfg, logins: [loginOf("read-write")] });
+    await owner("CREATE DATABASE early");
+    await (
+      await sessionAt(one, APPLICATION, "early")
+    )("CREATE TABLE t AS SELECT 1");
+    await configure({ logins: [loginOf("read-write"), loginOf("read-only")] });
+    await (
+      await sessionAt(one, loginOf("read-write"))
+    )("CREATE DATABASE late");
+    const late = await sessionAt(one, APPLICATION, "late");
+    await late(
+      "CREATE EXTENSION IF NOT EXISTS pg_buffercache; CREATE TABLE t AS SELECT 1; SELECT muster_create_role('r')",
+    );
+    for (const session of [owner, late])
+      expect(
+        await session("SELECT string_agg(a, '|' ORDER BY a) FROM unnest('{Z,a c,ab,É}'::text[]) a"),
+      ).toBe("ab|a c|É|Z");
+    for (const name of ["early", "late"])
+      expect(await (await sessionAt(one, loginOf("read-only"), name))("TABLE t")).toBe(1);
+    await expect((await sessionAt(one, loginOf("read-only")))("CREATE DATABASE more")).rejects.toThrow(
+      DENIED,
+    );
+  });
+
+  test("a dropped database is reported, and neither created again nor replaced by a further one", async () => {
+    const { one, configure } = await startAlone({ cfg: { [POSTGRES_OPTIONS.extensions]: "citext" } });
+    const outside = await sessionAt(one, APPLICATION, "postgres");
+    await outside("CREATE DATABASE cache");
+    await outside("DROP DATABASE shop WITH (FORCE)");
+    await configure();
+    await expect(sessionAt(one)).rejects.toThrow("does not exist");
+    expect(await one.engine.report()).toMatchObject({ isDropped: true });
+    await outside("CREATE DATABASE shop");
+    expect(await one.engine.report()).not.toHaveProperty("isDropped");
+  });
+
+  test("data under the name of a further database keeps both", async () => {
+    const { one, configure, owner } = await startAlone();
+    await one.write("key", "main");
+    await owner("CREATE DATABASE copy");
+    const user = { name: "copy", password: "new" };
+    await configure({ user });
+    const renamed = await sessionAt(one, user, "copy");
+    expect(await renamed("SELECT value FROM entries")).toBe("main");
+    expect(await renamed("SELECT count(*)::int FROM pg_database WHERE datname ~ '^copy_'")).toBe(1);
+  });
+
+  test("a role serves row-level security, and gives no further powers", async () => {
+    const { one, owner } = await startAlone({ logins: [loginOf("read-only")] });
+    await owner(`SELECT muster_create_role('ten"ant'); CREATE TABLE t AS SELECT generate_series(1, 3) a;
+      ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; GRANT SELECT ON t TO "ten""ant";
+      CREATE POLICY p ON t TO "ten""ant" USING (a = 2)`);
+    expect(await owner("SELECT count(*)::int FROM t")).toBe(0);
+    await owner('SET ROLE "ten""ant"');
+    expect(await owner("TABLE t")).toBe(2);
+    await owner("RESET ROLE");
+    for (const statement of [
+      "GRANT pg_execute_server_program TO shop",
+      "GRANT copier TO shop",
+      "ALTER ROLE \"read-only\" PASSWORD 'mine'",
+      "SELECT muster_drop_role('copier')",
+      "SELECT muster_drop_role('shop')",
+    ])
+      await expect(owner(statement)).rejects.toThrow(DENIED);
+    await expect(
+      (await sessionAt(one, loginOf("read-only")))("SELECT muster_create_role('x')"),
+    ).rejects.toThrow(DENIED);
+    await owner(`DROP TABLE t; SELECT muster_drop_role('ten"ant')`);
+  });
+
+  test("CREATE ROLE works from version 16 on, and makes no login", async () => {
+    const { one, configure, owner } = await startAlone();
+    const hasAttribute = Number(await owner("SHOW server_version_num")) >= 160_000;
+    const creation = owner(
+      `CREATE ROLE reports LOGIN PASSWORD 'x'; COMMENT ON ROLE reports IS 'muster: a further login'`,
+    );
+    if (!hasAttribute) return expect(creation).rejects.toThrow(DENIED);
+    await creation;
+    await owner("SET ROLE reports; RESET ROLE");
+    await expect(sessionAt(one, { name: "reports", password: "x" })).rejects.toThrow("no pg_hba.conf entry");
+    await configure({ logins: [loginOf("monitoring", "reports")] });
+    expect(await owner("SELECT pg_has_role('pg_monitor', 'MEMBER')")).toBe(false);
+  });
+
+  test("a login gets the privileges of the application's role of its name, but not the reverse", async () => {
+    const { one, configure, owner } = await startAlone();
+    await owner(
+      "SELECT muster_create_role('reports'); CREATE TABLE t AS SELECT 1; GRANT SELECT ON t TO reports",
+    );
+    const logins = [loginOf("monitoring", "reports")];
+    await configure({ logins });
+    expect(await configure({ logins })).toEqual([]);
+    expect(await (await sessionAt(one, loginOf("monitoring", "reports")))("TABLE t")).toBe(1);
+    expect(await owner("SELECT pg_has_role('pg_monitor', 'MEMBER')")).toBe(false);
+  });
+});
+
+describe("a listed extension", () => {
+  const listing = (names: string) => ({ cfg: { [POSTGRES_OPTIONS.extensions]: names } });
+
+  test("pg_stat_statements can be read and reset", async () => {
+    const { owner } = await startAlone(listing("pg_stat_statements"));
+    await owner("SELECT pg_stat_statements_reset()");
+    await owner("SELECT 1 AS marker");
+    expect(await owner("SELECT query FROM pg_stat_statements WHERE query ~ 'AS marker'")).toBe(
+      "SELECT $1 AS marker",
+    );
+  });
+
+  test("postgres_fdw reaches a server with a password, and no socket or file", async () => {
+    const { one, owner } = await startAlone(listing("postgres_fdw,file_fdw"));
+    await one.write("key", "value");
+    await owner(`CREATE SERVER far FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '${one.port}', dbname 'shop');
+      CREATE USER MAPPING FOR shop SERVER far OPTIONS (user 'shop', password '${APPLICATION.password}');
+      CREATE FOREIGN TABLE remote (value text) SERVER far OPTIONS (table_name 'entries')`);
+    expect(await owner("TABLE remote")).toBe("value");
+    for (const statement of [
+      `ALTER SERVER far OPTIONS (SET host '${one.workDir}')`,
+      "ALTER SERVER far OPTIONS (DROP host)",
+      "ALTER SERVER far OPTIONS (ADD passfile 'x')",
+      "ALTER USER MAPPING FOR shop SERVER far OPTIONS (ADD password_required 'false')",
+      "CREATE SERVER files FOREIGN DATA WRAPPER file_fdw",
+    ])
+      await expect(owner(statement)).rejects.toThrow(/permission denied|superuser-only/);
+  });
+
+  test("is updated by muster, beside the owner's functions, and the application's own update then succeeds", async () => {
+    const { one, configure, owner } = await startAlone();
+    const open = localSessions(new SystemClock(), one);
+    await stack.use(await open("shop")).query("CREATE EXTENSION pg_buffercache VERSION '1.2' SCHEMA public");
+    await configure(listing("pg_buffercache"));
+    await owner(
+      "CREATE FUNCTION mine() RETURNS int RETURN 1; ALTER EXTENSION pg_buffercache ADD FUNCTION mine",
+    );
+    await expect(owner("ALTER EXTENSION pg_buffercache UPDATE")).rejects.toThrow(DENIED);
+    const update = async (): Promise<string> => {
+      const lines: string[] = [];
+      const desired = {
+        user: APPLICATION,
+        replUser: REPLICATION,
+        replicaSet: null,
+        ...listing("pg_buffercache"),
+      };
+      await updateExtensions(
+        { clock: new SystemClock(), open, appendLog: (line) => lines.push(line) },
+        desired,
+      );
+      return lines.join();
+    };
+    expect(await update()).toContain("mine() is part of it");
+    await owner("ALTER EXTENSION pg_buffercache DROP FUNCTION mine");
+    expect(await update()).toContain("(previously 1.2)");
+    await owner("ALTER EXTENSION pg_buffercache UPDATE");
+    expect(await owner("SELECT to_regclass('public.pg_buffercache')::text")).toBe("pg_buffercache");
+  });
+
+  test("is not updated while a replica could lack its version", async () => {
+    const set = stack.use(new PostgresSet());
+    const [primary, replica] = await set.form(2);
+    const open = localSessions(new SystemClock(), primary);
+    await stack.use(await open("shop")).query("CREATE EXTENSION pg_buffercache VERSION '1.2' SCHEMA public");
+    set.cfg = listing("pg_buffercache").cfg;
+    const lines: string[] = [];
+    const update = () =>
+      updateExtensions(
+        { clock: new SystemClock(), open, appendLog: (line) => lines.push(line) },
+        set.desiredOf(primary),
+      );
+    await replica.kill();
+    await update();
+    await replica.restart();
+    await set.follow(replica);
+    await update();
+    expect(lines).toEqual([
+      expect.stringContaining("does not respond"),
+      expect.stringContaining("previously 1.2"),
+    ]);
   });
 });
 

@@ -1,23 +1,45 @@
-import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
-import { clientNamesIn, furtherLoginsIn } from "#shared/databases/engines/postgres/access.ts";
+import {
+  CfgRefused,
+  rethrowIfUnreachable,
+  type DesiredEngineState,
+} from "#agent/databases/engines/engine-interface.ts";
+import {
+  clientNamesIn,
+  CONNECTION_SETTINGS,
+  connectionLimitOf,
+  furtherLoginsIn,
+} from "#shared/databases/engines/postgres/access.ts";
 import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 import { ADMIN_DATABASE } from "#shared/databases/engines/postgres/server-settings.ts";
 import { ENGINE_CHANGE_MS_MAX } from "#shared/lib/limits.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
+import { createRoleFunctions, ROLE_ADMINISTRATOR } from "./application-roles.ts";
+import { IS_VALID, listDatabases, prepareOwnerChange } from "./databases.ts";
 import { createExtensions } from "./extensions.ts";
+import { openWithoutOwner, type OpenSession } from "./open-session.ts";
 import { applyRoles, READERS } from "./roles.ts";
 import type { Session } from "./session.ts";
+import { createStatistics } from "./slowest-queries.ts";
 
-// The roles, the database and the extensions. They are part of the data, so only a primary changes them.
+// The roles, the databases and the extensions. They are part of the data, so only a primary changes them.
 
-/** The connections that the application leaves to the other replicas, which cannot rejoin without one. */
-const REPLICA_CONNECTIONS = 3;
+/** What muster puts into each of the application's databases. */
+interface Contents {
+  readonly owner: string;
+  readonly extensions: readonly string[];
+  readonly hasReaders: boolean;
+}
+
+/** An SQL expression for whether the owner's role has no database of its name. */
+export const LACKS_DATABASE = `EXISTS (
+  SELECT FROM pg_auth_members WHERE roleid = to_regrole('"${ROLE_ADMINISTRATOR}"')
+    AND NOT EXISTS (SELECT FROM pg_database WHERE datname = pg_get_userbyid(member) AND ${IS_VALID}))`;
 
 /** Throws `CfgRefused` for a login that PostgreSQL or its access rules cannot have. */
 export function checkLogins(desired: DesiredEngineState): void {
   const { replUser } = desired;
-  const clients = clientNamesIn(desired);
+  const clients = [desired.user ?? [], furtherLoginsIn(desired)].flat().map(({ name }) => name);
   for (const name of [...clients, ...(replUser === null ? [] : [replUser.name])]) {
     const purpose = clients.includes(name) ? "user" : "repl_user";
     if (!/^[\w.-]{1,63}$/.test(name))
@@ -32,22 +54,29 @@ export function checkLogins(desired: DesiredEngineState): void {
     throw new CfgRefused("user", "replication uses this name");
 }
 
-/** @param open Opens a session of the superuser in a database. */
+/** Returns what has changed. */
 export async function applyCatalog(
-  open: (database: string, settings?: Settings) => Promise<Session>,
+  open: OpenSession,
   desired: DesiredEngineState,
 ): Promise<readonly string[]> {
   using session = await open(ADMIN_DATABASE);
-  const changed = [...(await applyRoles(session, desired))];
+  const owner = desired.user?.name ?? "";
+  const { extensions, locale } = postgresOptionsOf(desired.cfg);
+  const [{ settings = {} } = {}] = await session.query<{ settings?: Settings }>(
+    "SELECT json_object_agg(name, current_setting(name)) AS settings FROM unnest($1::text[]) name",
+    [CONNECTION_SETTINGS],
+  );
+  const connectionLimit = connectionLimitOf(settings);
+  const changed = await applyRoles(session, desired, {
+    connectionLimit,
+    withOwner: (before) => prepareOwnerChange(session, { before, after: owner }, locale),
+  });
   if (desired.user === null) return changed;
-  const { name: owner } = desired.user;
-  if (await applyDatabase(session, owner)) changed.push("database");
-  const { extensions } = postgresOptionsOf(desired.cfg);
   const hasReaders = furtherLoginsIn(desired).some(({ role }) => role === "read-only");
-  if (extensions.length === 0 && !hasReaders) return changed;
-  using own = await open(owner, await settingsWithoutOwner(session, owner));
-  if (hasReaders && (await admitReaders(own, owner))) changed.push("privileges");
-  return [...changed, ...(await createExtensions(own, extensions))];
+  return [
+    ...changed,
+    ...(await applyDatabases(open, session, { owner, extensions, hasReaders, connectionLimit })),
+  ];
 }
 
 /** Ends the sessions that the access rules would no longer admit. */
@@ -60,39 +89,61 @@ export async function endForbiddenSessions(session: Session, desired: DesiredEng
   );
 }
 
-/** The database has its owner's name, which is where clients look by default. Returns whether it took a change. */
-async function applyDatabase(session: Session, owner: string): Promise<boolean> {
-  const [{ existing = null, isOpen = false, limit = -1 } = {}] = await session.query<{
-    existing?: string | null;
-    isOpen?: boolean;
-    limit?: number;
+/** A promotion waits for this, so the other databases are visited only when the contents have changed. */
+async function applyDatabases(
+  open: OpenSession,
+  session: Session,
+  { connectionLimit, ...contents }: Contents & { readonly connectionLimit: number },
+): Promise<readonly string[]> {
+  const { owner, extensions, hasReaders } = contents;
+  // Each login has the limit too, which leaves the further connection to `CONSOLE_USER`.
+  const limit = connectionLimit + 1;
+  const [{ id = null, isOpen = null, applied = null } = {}] = await session.query<{
+    id?: string | null;
+    isOpen?: boolean | null;
+    applied?: string | null;
   }>(
-    `SELECT datname AS existing, datallowconn AND datconnlimit = n AS "isOpen", n AS limit
-     FROM greatest(1, current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - $2) n
-       LEFT JOIN pg_database ON pg_get_userbyid(datdba) = $1
-     ORDER BY datname = $1 DESC, oid`,
-    [owner, REPLICA_CONNECTIONS],
+    `SELECT d.oid::text AS id, datallowconn AND datconnlimit = $2 AS "isOpen", shobj_description(r.oid, 'pg_authid') AS applied
+     FROM pg_roles r LEFT JOIN pg_database d ON datname = $1 AND ${IS_VALID} WHERE rolname = $3`,
+    [owner, limit, ROLE_ADMINISTRATOR],
   );
-  if (existing === owner && isOpen) return false;
-  const name = session.quoteName(owner);
-  const change = (statement: string) => session.query(statement, [], ENGINE_CHANGE_MS_MAX);
-  // A session in `template1` would prevent its use.
-  if (existing === null) await change(`CREATE DATABASE ${name} OWNER ${name} TEMPLATE template0`);
-  else if (existing !== owner)
-    await change(`ALTER DATABASE ${session.quoteName(existing)} RENAME TO ${name}`);
-  await change(`ALTER DATABASE ${name} ALLOW_CONNECTIONS true CONNECTION LIMIT ${limit}`);
-  return true;
+  const changed = isOpen === false ? ["connection limit"] : [];
+  if (isOpen === false)
+    await session.query(
+      `ALTER DATABASE ${session.quoteName(owner)} ALLOW_CONNECTIONS true CONNECTION LIMIT ${limit}`,
+      [],
+      ENGINE_CHANGE_MS_MAX,
+    );
+  const fingerprint = JSON.stringify([id, extensions, hasReaders]);
+  const isNew = applied !== fingerprint;
+  if (id !== null && (isNew || hasReaders || extensions.length > 0)) {
+    using main = await openWithoutOwner(open, session, owner);
+    if (isNew) await createRoleFunctions(main);
+    if (hasReaders && (await admitReaders(main, owner))) changed.push("privileges");
+    changed.push(...(await createExtensions(main, extensions, owner)));
+  }
+  if (!isNew) return changed;
+  await createStatistics(session);
+  let isComplete = true;
+  for (const name of await listDatabases(session, "open"))
+    if (name !== owner)
+      await applyToOther(() => openWithoutOwner(open, session, name), contents).catch(
+        () => (isComplete = false),
+      );
+  if (isComplete)
+    await session.query(
+      `COMMENT ON ROLE ${session.quoteName(ROLE_ADMINISTRATOR)} IS ${session.quoteText(fingerprint)}`,
+    );
+  return changed;
 }
 
-/** Returns this session's values of the parameters that the owner has set for its database. */
-async function settingsWithoutOwner(session: Session, database: string): Promise<Settings> {
-  const rows = await session.query<{ name: string; setting: string }>(
-    `SELECT name, setting
-     FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) entry, pg_settings
-     WHERE datname = $1 AND setrole = 0 AND lower(name) = lower(split_part(entry, '=', 1))`,
-    [database],
-  );
-  return Object.fromEntries(rows.map(({ name, setting }) => [name, setting]));
+/** The owner may have locked or dropped such a database, so a failure only means that the next change tries again. */
+async function applyToOther(open: () => Promise<Session>, { owner, extensions, hasReaders }: Contents) {
+  using session = await open();
+  await createRoleFunctions(session);
+  if (hasReaders) await admitReaders(session, owner);
+  // Some extensions, such as pg_cron, can be in only one database.
+  for (const name of extensions) await createExtensions(session, [name], owner).catch(rethrowIfUnreachable);
 }
 
 /**
@@ -109,7 +160,7 @@ async function admitReaders(session: Session, owner: string): Promise<boolean> {
     `SELECT 'USAGE ON SCHEMA ' || quote_ident(nspname) AS privilege FROM pg_namespace
      WHERE pg_has_role($1::name, nspowner, 'USAGE')
      UNION ALL SELECT 'SELECT ON ' || oid::regclass FROM pg_class
-     WHERE pg_get_userbyid(relowner) = $1 AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND relpersistence <> 't'`,
+     WHERE pg_has_role($1::name, relowner, 'USAGE') AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND relpersistence <> 't'`,
     [owner],
   );
   const readers = session.quoteName(READERS);

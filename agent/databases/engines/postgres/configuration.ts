@@ -18,6 +18,7 @@ import { ACCESS_FILE, PASSWORD_FILE, type GuardState } from "./guard/messages.ts
 import type { Replica } from "./replica.ts";
 import type { Snapshot } from "./status-report.ts";
 import { accessRulesOf } from "#shared/databases/engines/postgres/access.ts";
+import { STATISTICS, withStatistics } from "#shared/databases/engines/postgres/statement-statistics.ts";
 import { INITIAL_TIMELINE } from "#shared/databases/engines/postgres/timelines.ts";
 
 interface Applied {
@@ -86,6 +87,11 @@ export class Configuration {
   async write(desired: DesiredEngineState, upstream: Peer | null): Promise<readonly string[]> {
     const timeline = (await this.#replica.state()).wal?.history.timeline ?? 0;
     const name = standbyNameOf(desired.replicaSet, this.#replica.uuid, timeline);
+    const hasStatistics = await this.#replica.control.hasExtension?.(
+      postgresOptionsOf(desired.cfg).major,
+      STATISTICS,
+    );
+    const options = await this.checkedOptions(desired.cfg);
     const settings = settingsOf(desired, {
       timeline,
       listen: splitAddress(this.#replica.listen),
@@ -93,7 +99,7 @@ export class Configuration {
         upstream &&
         connectionStringOf(splitAddress(upstream.address), desired, { uuid: name, kind: "server" }),
       options: {
-        ...(await this.checkedOptions(desired.cfg)),
+        ...(hasStatistics === true ? withStatistics(options) : options),
         ...(desired.diskLimit !== undefined && { default_transaction_read_only: "on" }),
       },
     });

@@ -26,6 +26,8 @@ export interface ServerStatus {
   /** The parameters whose new values wait for a restart. */
   readonly pendingRestart: readonly string[];
   readonly connections: number;
+  /** Whether the application's database no longer exists. */
+  readonly isDropped?: boolean;
   /** How many transactions have ended, ever. */
   readonly transactions: number;
   readonly uptimeS: number;
@@ -65,6 +67,8 @@ export interface PostgresControl extends AsyncDisposable {
   /** Waits for a checkpoint at another server. `pg_rewind` finds a primary's timeline only after its first. */
   checkpointPeer(address: string, desired: DesiredEngineState): Promise<void>;
   checkpoint(): Promise<void>;
+  /** Whether the host has an extension for a major version. Absent: it has none. */
+  hasExtension?(major: number | null, name: string): Promise<boolean>;
   /** Ends the sessions of all clients. */
   endSessions(): Promise<void>;
   /** Ends the sessions of removed logins, and those without TLS if it is required. */

@@ -50,6 +50,14 @@ export async function describeInstallations(): Promise<readonly EngineInstallati
   return latest;
 }
 
+/** @param major Null: the host's default. */
+export async function hasExtension(major: number | null, name: string): Promise<boolean> {
+  const installation = (await findInstallations()).find((one) => one.major === (major ?? one.major));
+  if (installation === undefined) return false;
+  const { extensionDirectory } = await buildOf(installation);
+  return (await readdir(extensionDirectory).catch((): string[] => [])).includes(`${name}.control`);
+}
+
 async function buildOf({ directory, major, fingerprint }: Installation): Promise<Build> {
   const known = builds.get(directory);
   if (known?.fingerprint === fingerprint) return known;

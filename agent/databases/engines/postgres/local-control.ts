@@ -1,14 +1,12 @@
-import { splitAddress } from "#agent/databases/engines/address.ts";
 import {
   CfgRefused,
   type DesiredEngineState,
   type Lease,
 } from "#agent/databases/engines/engine-interface.ts";
 import { writeLeaseFile } from "#agent/databases/engines/lease-file.ts";
-import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import { ADMIN_DATABASE } from "#shared/databases/engines/postgres/server-settings.ts";
 import { majorOf } from "#shared/databases/engines/postgres/logic.ts";
-import { ADMIN_DATABASE, ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.ts";
 import { ENGINE_CHANGE_MS_MAX, ENGINE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import { applyCatalog, endForbiddenSessions } from "./catalog.ts";
 import type { PeerStatus, PostgresControl, ServerStatus } from "./control.ts";
@@ -18,10 +16,11 @@ import { diskControlOf } from "./disk-control.ts";
 import { callGuard } from "./guard-client.ts";
 import type { GuardReply, GuardRequest } from "./guard/messages.ts";
 import { statusOfClosed } from "./closed-status.ts";
-import { NotAccepting, Session } from "./session.ts";
+import { hasExtension } from "./describe-installations.ts";
+import { localSessions, openPeerSession } from "./open-session.ts";
+import { NotAccepting, type Session } from "./session.ts";
 import { queryPeerStatus, queryStatus } from "./status-queries.ts";
 import { WalRetention } from "./wal-retention.ts";
-import { clientOptionsOf } from "#agent/lib/database-socket.ts";
 import type { Settings } from "#shared/databases/engines/postgres/options.ts";
 import type { TlsFiles } from "./cluster-tls.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
@@ -122,6 +121,10 @@ export class LocalControl implements PostgresControl {
     await session.query("CHECKPOINT", [], ENGINE_CHANGE_MS_MAX);
   }
 
+  hasExtension(major: number | null, name: string): Promise<boolean> {
+    return hasExtension(major, name);
+  }
+
   async endSessions(): Promise<void> {
     using session = await this.#open();
     await session.query(
@@ -173,29 +176,10 @@ export class LocalControl implements PostgresControl {
   }
 
   #open(database = ADMIN_DATABASE, settings: Settings = {}): Promise<Session> {
-    const socket = new WorkloadPath(this.#workDir).below(`.s.PGSQL.${this.#port}`);
-    return Session.open(
-      this.#deps.clock,
-      {
-        user: ADMIN_USER,
-        database,
-        connect: () => socket.connectSync(),
-      },
-      settings,
-    );
+    return localSessions(this.#deps.clock, { workDir: this.#workDir, port: this.#port })(database, settings);
   }
 
   #openPeer(address: string, desired: DesiredEngineState): Promise<Session> {
-    const { host, port } = splitAddress(address);
-    const { name: user = "", password = "" } = desired.replUser ?? {};
-    const trust = desired.replicaSet?.tls;
-    return Session.open(this.#deps.clock, {
-      host,
-      port: Number(port),
-      user,
-      password,
-      database: ADMIN_DATABASE,
-      ...(trust !== undefined && { ssl: clientOptionsOf(trust) }),
-    });
+    return openPeerSession(this.#deps.clock, address, desired);
   }
 }

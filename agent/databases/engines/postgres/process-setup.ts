@@ -18,7 +18,10 @@ import { PostgresEngine } from "./driver.ts";
 import { DATA_DIRECTORY, GUARD_SOCKET, REWOUND_WAL_PREFIX } from "./guard/messages.ts";
 import { findInstallations, parseVersion } from "./installations.ts";
 import { LocalControl } from "./local-control.ts";
+import { localSessions } from "./open-session.ts";
 import { loadClientLibrary } from "./session.ts";
+import { slowestQueries } from "./slowest-queries.ts";
+import { updateExtensions } from "./update-extensions.ts";
 import { exportDump } from "./transfer/export-dump.ts";
 import { importDump } from "./transfer/import-dump.ts";
 import { describeInstallations } from "./describe-installations.ts";
@@ -47,6 +50,8 @@ export const POSTGRES: EngineDriver = {
     return version === null ? null : { version, product: "postgres" };
   },
   sqlDumps: { load: importDump, save: exportDump },
+  slowestQueries: (clock, { workDir, listen: { port } }) =>
+    slowestQueries(localSessions(clock, { workDir, port })),
   imports: null,
   installations: {
     describe: describeInstallations,
@@ -73,6 +78,7 @@ async function hostPostgres(
       if (name.startsWith(REWOUND_WAL_PREFIX)) await retain?.(root.below(name), REWOUND_REASON);
   };
   const tlsFiles = certificates && storedTlsFiles({ clock, certificates }, directory);
+  const open = localSessions(clock, { workDir, port: listen.port });
   const control = new LocalControl(
     { clock, tlsFiles, retainRewoundWal, damageFile: join(directory, "damage.json") },
     { workDir, port: listen.port },
@@ -104,6 +110,9 @@ async function hostPostgres(
     prepareSwitchover: () => control.checkpoint(),
     archive: new PostgresArchive({ clock, control }, { workDir, port: listen.port }),
     sharding: null,
-    completeUpgrade: null,
+    completeUpgrade: async ({ isReconfiguration, desired, appendLog }) => {
+      const state = isReconfiguration ? undefined : desired();
+      if (state !== undefined) await updateExtensions({ clock, open, appendLog }, state);
+    },
   };
 }

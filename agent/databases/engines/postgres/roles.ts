@@ -1,14 +1,18 @@
+import { randomBytes } from "node:crypto";
+
 import type { DesiredEngineState, Login } from "#agent/databases/engines/engine-interface.ts";
-import { furtherLoginsIn } from "#shared/databases/engines/postgres/access.ts";
+import { consolePasswordOf } from "#agent/lib/console-password.ts";
+import { CONSOLE_USER, furtherLoginsIn } from "#shared/databases/engines/postgres/access.ts";
 import { ENGINE_CALL_MS } from "#shared/lib/limits.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { LoginRole } from "#shared/model/database-logins.ts";
+import { ROLE_ADMINISTRATOR } from "./application-roles.ts";
 import { isVerifierOf, verifierOf } from "./scram.ts";
 import type { Session } from "./session.ts";
 
 // A role's comment says what muster uses it for. Data restored under another name keeps its owner by renaming that role.
 
-const COMMENTS = {
+export const COMMENTS = {
   user: "muster: the application",
   repl_user: "muster: replication",
   further: "muster: a further login",
@@ -38,6 +42,9 @@ const POWERS: Readonly<
 
 const LOCK_NOT_AVAILABLE = "55P03";
 
+/** The groups whose members only the superuser chooses, besides the owner. */
+const POWERFUL_GROUPS = Object.values(POWERS).flatMap(({ groups }) => groups);
+
 interface Role {
   readonly id: string;
   readonly name: string;
@@ -45,49 +52,131 @@ interface Role {
   readonly comment: string | null;
   readonly groups: readonly string[];
   readonly settings: readonly string[];
+  readonly replicates: boolean;
+  readonly connectionLimit: number;
   /** Whether it has objects or privileges, which prevent its removal. */
   readonly isInUse: boolean;
 }
 
 const ROLES = `
-  SELECT oid::text AS id, rolname AS name, rolpassword AS verifier, shobj_description(oid, 'pg_authid') AS comment,
+  SELECT oid::text AS id, rolname AS name, rolpassword AS verifier, comment,
     ARRAY(SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members WHERE member = a.oid) AS groups,
     ARRAY(SELECT unnest(setconfig) FROM pg_db_role_setting WHERE setrole = a.oid AND setdatabase = 0) AS settings,
+    rolreplication AS replicates, rolconnlimit AS "connectionLimit",
     EXISTS (SELECT FROM pg_shdepend WHERE refobjid = a.oid) AS "isInUse"
-  FROM pg_authid a WHERE rolname !~ '^pg_'`;
+  FROM pg_authid a, shobj_description(oid, 'pg_authid') comment WHERE rolname = ANY ($1) OR comment = ANY ($2)`;
+
+interface Request {
+  readonly connectionLimit: number;
+  /** Returns further statements for the transaction, given the owner's present name. */
+  readonly withOwner: (before: string | undefined) => Promise<readonly string[]>;
+}
 
 /** Makes the roles the desired ones, in one transaction. Returns what has changed. */
-export async function applyRoles(session: Session, desired: DesiredEngineState): Promise<readonly string[]> {
-  const roles = await session.query<Role>(ROLES);
-  const withComment = (comment: string) => roles.filter((role) => role.comment === comment);
+export async function applyRoles(
+  session: Session,
+  desired: DesiredEngineState,
+  { connectionLimit, withOwner }: Request,
+): Promise<readonly string[]> {
   const { user, replUser } = desired;
-  const [owner] = withComment(COMMENTS.user);
-  const further = withComment(COMMENTS.further);
-  const logins = user === null ? [] : furtherLoginsIn(desired);
+  const logins = user === null ? [] : [...furtherLoginsIn(desired), consoleLoginOf(user, replUser)];
+  const names = [user ?? [], replUser ?? [], logins].flat().map(({ name }) => name);
+  const roles = await session.query<Role>(ROLES, [
+    [...names, READERS, ROLE_ADMINISTRATOR],
+    Object.values(COMMENTS),
+  ]);
+  const { owner, replication, further, removed } = ownRolesIn(roles);
+  const exists = (group: string): boolean => roles.some(({ name }) => name === group);
   const unlisted = further.filter((role) => !logins.some(({ name }) => name === role.name));
-  const needsReaders = logins.some(({ role }) => role === "read-only");
+  // A role of the application's makes way for a login of its name.
+  const displaced = new Map(
+    roles
+      .filter((role) => names.includes(role.name) && ![owner, replication, ...further].includes(role))
+      .map(({ name }) => [name, session.quoteName(`${name.slice(0, 50)}_${randomSuffix()}`)]),
+  );
+  const limitOf = (existing: Role | undefined, { name }: Login): string[] =>
+    existing?.connectionLimit === connectionLimit
+      ? []
+      : [`ALTER ROLE ${session.quoteName(name)} CONNECTION LIMIT ${connectionLimit}`];
   const changes = {
     "removed logins": [
       ...unlisted.flatMap((role) => removalOf(session, role, owner)),
-      ...withComment(COMMENTS.removed).flatMap((role) => (role.isInUse ? [] : removalOf(session, role))),
+      ...removed.flatMap((role) =>
+        role.isInUse || displaced.has(role.name) ? [] : removalOf(session, role),
+      ),
     ],
-    repl_user: await loginStatements(session, "repl_user", withComment(COMMENTS.repl_user)[0], replUser),
+    roles: [
+      ...[...displaced].map(([name, to]) => `ALTER ROLE ${session.quoteName(name)} RENAME TO ${to}`),
+      // The group exists from the start, so that the application cannot take its name.
+      ...(exists(READERS) ? [] : [`CREATE ROLE ${session.quoteName(READERS)}`]),
+    ],
+    repl_user: await loginStatements(session, "repl_user", replication, replUser),
     user: await loginStatements(session, "user", owner, user),
-    logins:
-      needsReaders && !roles.some(({ name }) => name === READERS)
-        ? [`CREATE ROLE ${session.quoteName(READERS)}`]
-        : [],
+    database: user === null ? [] : await withOwner(owner?.name),
+    logins: [] as string[],
   };
+  if (user !== null)
+    changes.user.push(
+      ...limitOf(owner, user),
+      ...(exists(ROLE_ADMINISTRATOR) ? [] : creationRightsOf(session, user)),
+    );
   for (const login of logins) {
     const existing = further.find(({ name }) => name === login.name);
+    const namesake = displaced.get(login.name);
     changes.logins.push(
       ...(await loginStatements(session, "further", existing, login)),
       ...powerStatements(session, existing, login, { before: owner?.name, after: user?.name ?? "" }),
+      ...limitOf(existing, login),
+      // The privileges and policies for that name, as from an import, are meant for the login.
+      ...(namesake === undefined ? [] : [`GRANT ${namesake} TO ${session.quoteName(login.name)}`]),
     );
   }
   const statements = Object.values(changes).flat();
   if (statements.length > 0) await changeRoles(session, statements.join(";"));
   return Object.entries(changes).flatMap(([what, { length }]) => (length === 0 ? [] : what));
+}
+
+function consoleLoginOf(user: Login, replUser: Login | null): Login & { readonly role: LoginRole } {
+  return {
+    name: CONSOLE_USER,
+    role: "admin",
+    password: consolePasswordOf(user.password, replUser?.password ?? ""),
+  };
+}
+
+/** The application can comment on its own roles, so each of muster's must also have what only the superuser gives. */
+function ownRolesIn(roles: readonly Role[]) {
+  const withComment = (comment: string) => roles.filter((role) => role.comment === comment);
+  const canCreateRoles = roles.some(({ name }) => name === ROLE_ADMINISTRATOR);
+  const owner = withComment(COMMENTS.user).find(
+    ({ groups }) => !canCreateRoles || groups.includes(ROLE_ADMINISTRATOR),
+  );
+  return {
+    owner,
+    replication: withComment(COMMENTS.repl_user).find(({ replicates }) => replicates),
+    further: withComment(COMMENTS.further).filter(({ groups }) =>
+      groups.some((name) => name === owner?.name || POWERFUL_GROUPS.includes(name)),
+    ),
+    removed: withComment(COMMENTS.removed),
+  };
+}
+
+/** Lets the owner create databases and roles. See application-roles.ts. */
+function creationRightsOf(session: Session, { name }: Login): string[] {
+  const [owner, administrator] = [session.quoteName(name), session.quoteName(ROLE_ADMINISTRATOR)];
+  return [
+    `CREATE ROLE ${administrator} NOINHERIT ROLE ${owner}`,
+    `ALTER ROLE ${owner} CREATEDB`,
+    `DO $$ BEGIN IF current_setting('server_version_num')::int >= 160000 THEN
+       ALTER ROLE ${owner} CREATEROLE;
+       ALTER ROLE ALL SET createrole_self_grant = 'set';
+     END IF; END $$`,
+  ];
+}
+
+/** For a name that the application cannot have taken. */
+function randomSuffix(): string {
+  return randomBytes(4).toString("hex");
 }
 
 /** A login may alter its own role, and could prevent a rotation by leaving that transaction open. */
@@ -143,7 +232,10 @@ function powerStatements(
   const role = session.quoteName(login.name);
   const desired = new Set([...groups, ...(actsAsOwner ? [owner.after] : [])]);
   const current = new Set(existing?.groups.map((name) => (name === owner.before ? owner.after : name)));
-  const lost = [...current.difference(desired)];
+  // The application decides who has its own roles.
+  const lost = [...current.difference(desired)].filter(
+    (name) => name === owner.after || POWERFUL_GROUPS.includes(name),
+  );
   const setting = existing?.settings.find((one) => one.startsWith("role="));
   const change = actsAsOwner ? `SET role = ${session.quoteText(owner.after)}` : "RESET role";
   return [
@@ -169,7 +261,7 @@ function removalOf(session: Session, existing: Role, owner?: Role): string[] {
     `ALTER ROLE ${role} NOLOGIN PASSWORD NULL`,
     `COMMENT ON ROLE ${role} IS ${session.quoteText(COMMENTS.removed)}`,
     ...(owner === undefined ? [] : [`GRANT ${role} TO ${session.quoteName(owner.name)}`]),
-    `ALTER ROLE ${role} RENAME TO ${session.quoteName(`muster:removed-${existing.id}`)}`,
+    `ALTER ROLE ${role} RENAME TO ${session.quoteName(`muster:removed-${randomSuffix()}`)}`,
   ];
 }
 

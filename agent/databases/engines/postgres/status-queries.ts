@@ -2,6 +2,8 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { joinAddress } from "#agent/databases/engines/address.ts";
+import { CONNECTION_SETTINGS } from "#shared/databases/engines/postgres/access.ts";
+import { LIBRARIES } from "#shared/databases/engines/postgres/statement-statistics.ts";
 import { SHARED_LIMITS } from "#shared/databases/engines/postgres/options.ts";
 import {
   historyFileName,
@@ -10,6 +12,7 @@ import {
   parseSegmentName,
 } from "#shared/databases/engines/postgres/timelines.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { LACKS_DATABASE } from "./catalog.ts";
 import type { PeerStatus, ServerStatus } from "./control.ts";
 import type { Session } from "./session.ts";
 import type { DiskSpace } from "#agent/lib/files/disk-space.ts";
@@ -45,6 +48,7 @@ const STATUS = `
     (SELECT coalesce(json_agg(name), '[]') FROM pg_settings WHERE pending_restart) AS "pendingRestart",
     (SELECT count(*)::int FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL)
       AS connections,
+    ${LACKS_DATABASE} AS "isDropped",
     (SELECT coalesce(sum(pg_stat_get_db_xact_commit(oid) + pg_stat_get_db_xact_rollback(oid)), 0)::float8
       FROM pg_database WHERE datname <> current_database()) AS transactions,
     CASE WHEN pg_is_in_recovery() AND NOT waits THEN greatest(0, pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn())
@@ -71,6 +75,7 @@ const StatusRow = Type.Object({
   settings: Type.Record(Type.String(), Text),
   pendingRestart: Type.Array(Text),
   connections: Type.Number(),
+  isDropped: Type.Boolean(),
   transactions: Type.Number(),
   unreplayedBytes: Type.Number(),
   transactionIdAge: Type.Number(),
@@ -83,7 +88,7 @@ export async function queryStatus(
   space: DiskSpace,
 ): Promise<ServerStatus & Pick<Static<typeof StatusRow>, "checksumFailedAt">> {
   const [row] = await session.queryPrepared("status", STATUS, [
-    [...SHARED_LIMITS, "synchronous_standby_names"],
+    [...SHARED_LIMITS, ...CONNECTION_SETTINGS, LIBRARIES, "synchronous_standby_names"],
   ]);
   const { upstream, unreplayedBytes, transactionIdAge, ...rest }: Static<typeof StatusRow> = Value.Parse(
     StatusRow,

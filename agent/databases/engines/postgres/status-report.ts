@@ -4,6 +4,8 @@ import type {
   Position,
   ReplicationLink,
 } from "#agent/databases/engines/engine-interface.ts";
+import { connectionLimitOf } from "#shared/databases/engines/postgres/access.ts";
+import { hasRequestedLibraries, LIBRARIES } from "#shared/databases/engines/postgres/statement-statistics.ts";
 import { SHARED_LIMITS, type Settings } from "#shared/databases/engines/postgres/options.ts";
 import { confirmationsOf } from "#shared/databases/engines/postgres/server-settings.ts";
 import { INITIAL_TIMELINE, positionIn } from "#shared/databases/engines/postgres/timelines.ts";
@@ -60,7 +62,7 @@ export function reportOf(snapshot: Snapshot, context: Context): EngineReport {
   const position = positionOf(snapshot);
   const takesWrites = isOpen && server !== null && guard.primary?.hasLapsed === false;
   const confirming = server?.standbys.filter(({ confirms }) => confirms).length ?? 0;
-  const pendingOptions = server === null ? [] : pendingOptionsOf(server, context.settings);
+  const pendingOptions = server === null ? [] : pendingOptionsOf(server, context);
   const { task } = guard;
   return {
     uuid: task?.type === "clone" ? null : uuid,
@@ -86,6 +88,8 @@ export function reportOf(snapshot: Snapshot, context: Context): EngineReport {
     dataBytes: guard.dataBytes,
     requestsPerSecond: context.transactionsPerSecond,
     connections: server?.connections ?? 0,
+    ...(server?.storage && { connectionLimit: connectionLimitOf(server.settings) }),
+    ...(server?.isDropped === true && { isDropped: true }),
     uptimeS: server?.uptimeS ?? 0,
     replication: linksOf(snapshot, context),
   };
@@ -122,12 +126,15 @@ function storageOf(
 /** A limit that the guard has raised for a standby is on the command line, where PostgreSQL sees no pending change. */
 function pendingOptionsOf(
   { pendingRestart, settings: running }: ServerStatus,
-  settings: Settings | null,
+  { settings, desired }: Context,
 ): string[] {
   const limits = SHARED_LIMITS.filter(
     (name) => settings !== null && Number(running[name]) !== Number(settings[name]),
   );
-  return [...new Set([...pendingRestart, ...limits])];
+  // The library that muster adds by itself is no reason for a restart.
+  const isOptional = (name: string): boolean =>
+    name === LIBRARIES && hasRequestedLibraries(desired?.cfg ?? {}, running[name]);
+  return [...new Set([...pendingRestart.filter((name) => !isOptional(name)), ...limits])];
 }
 
 function linksOf(snapshot: Snapshot, { uuid, desired, obstacle }: Context): ReplicationLink[] {

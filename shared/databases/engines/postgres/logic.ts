@@ -1,5 +1,8 @@
 import type { EngineLogic } from "#shared/databases/engines/logic-interface.ts";
-import { POSTGRES_OPTIONS } from "#shared/model/postgres-options.ts";
+import { POSTGRES_OPTIONS, postgresOptionsOf } from "#shared/model/postgres-options.ts";
+import { CONSOLE_USER } from "./access.ts";
+import { ADMIN_DATABASE } from "./server-settings.ts";
+import { STATISTICS } from "./statement-statistics.ts";
 import { splitWalPosition } from "./timelines.ts";
 import { POSTGRES_DUMPS } from "./transfer/sql-dumps.ts";
 
@@ -22,10 +25,17 @@ export const POSTGRES_LOGIC: EngineLogic = {
   // PostgreSQL serves its replicas from its files.
   replicaBufferBytes: () => 0,
   sqlDumps: POSTGRES_DUMPS,
+  consoleLogin: { name: CONSOLE_USER, fallbackDbname: ADMIN_DATABASE },
   // Only the server knows which parameters need a restart. The rolling restart skips the replicas that report none.
   restartOptionsIn: (options = {}) =>
     Object.keys(options)
-      .filter((name) => name === POSTGRES_OPTIONS.memory || !name.startsWith("muster."))
+      .filter(
+        (name) =>
+          name === POSTGRES_OPTIONS.memory ||
+          !name.startsWith("muster.") ||
+          (name === POSTGRES_OPTIONS.extensions &&
+            postgresOptionsOf(options).extensions.includes(STATISTICS)),
+      )
       .map((name) => ({ name, needsAllReplicas: false })),
 };
 

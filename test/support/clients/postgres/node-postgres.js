@@ -4,7 +4,7 @@ import { createInterface } from "node:readline";
 import { Pool } from "pg";
 
 const url = process.env.DATABASE_URL;
-const connectionString = url.includes("sslmode") ? `${url}&uselibpqcompat=true` : url;
+const connectionString = url.includes("sslmode=require") ? `${url}&uselibpqcompat=true` : url;
 const pool = new Pool({ connectionString }).on("error", () => {});
 for await (const _ of createInterface(process.stdin)) {
   const response = await pool.query({ text: process.env.SQL, rowMode: "array" }).then(

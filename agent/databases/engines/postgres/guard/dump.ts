@@ -6,14 +6,14 @@ import { ADMIN_USER } from "#shared/databases/engines/postgres/server-settings.t
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { readSettings } from "./config-files.ts";
 import { installationOfData } from "./data-directory.ts";
-import { DUMP_TRAILER_BYTES, type DumpRequest } from "./dump-messages.ts";
+import { COMPLETE, DUMP_TRAILER_BYTES, type DumpRequest } from "./dump-messages.ts";
 import { errorIn, startProgram } from "./programs.ts";
 
 /** Serves a `DumpRequest`. pg_dump ends when the agent closes the connection. */
 export async function sendDump({ database }: DumpRequest, socket: Socket): Promise<void> {
   const failure = await runDump(database, socket).catch(errorMessage);
   const trailer = Buffer.alloc(DUMP_TRAILER_BYTES, " ");
-  trailer.write(failure === null ? "ok" : `error: ${failure}`);
+  trailer.write(failure === null ? COMPLETE : `error: ${failure}`);
   socket.end(trailer);
 }
 
@@ -28,7 +28,6 @@ async function runDump(database: string, socket: Socket): Promise<string | null>
       "--format=custom",
       // The default level takes three times as long.
       "--compress=1",
-      "--no-privileges",
       "--no-subscriptions",
       "--no-password",
       "--lock-wait-timeout=60s",

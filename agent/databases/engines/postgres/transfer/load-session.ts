@@ -11,7 +11,7 @@ const OPTIONS = [
   "lock_timeout=0",
   "idle_in_transaction_session_timeout=0",
   "idle_session_timeout=0",
-  "client_min_messages=error",
+  "client_min_messages=warning",
   "client_connection_check_interval=1s",
 ];
 
@@ -37,6 +37,8 @@ function send({ stream }: Connection, type: "Q" | "d" | "c" | "f", bytes: string
  * has set. The signal is the deadline of all calls.
  */
 export class LoadSession implements Disposable {
+  /** The SQLSTATEs of the warnings since the caller has cleared them. */
+  readonly warnings = new Set<string | undefined>();
   readonly #client: Client;
   readonly #signal: AbortSignal;
   #announced = "";
@@ -44,7 +46,7 @@ export class LoadSession implements Disposable {
   readonly #close = (): void => void this.#client.connection.stream.destroy();
 
   private constructor(client: Client, signal: AbortSignal) {
-    this.#client = client.on("error", ignore);
+    this.#client = client.on("error", ignore).on("notice", ({ code }) => this.warnings.add(code));
     this.#signal = signal;
     signal.addEventListener("abort", this.#close);
   }
@@ -75,6 +77,18 @@ export class LoadSession implements Disposable {
   /** Runs a statement, and discards its rows. */
   run(statement: string): Promise<void> {
     return this.#submit(statement, (connection) => send(connection, "f", "the dump has no rows for it\0"));
+  }
+
+  /** Runs a statement that ends in a semicolon. Returns its error or null, and leaves the transaction usable. */
+  async attempt(statement: string): Promise<Error | null> {
+    await this.run("SAVEPOINT attempt");
+    try {
+      await this.run(`${statement} RELEASE attempt`);
+      return null;
+    } catch (error) {
+      await this.run("ROLLBACK TO attempt; RELEASE attempt");
+      return error as Error;
+    }
   }
 
   /** The `COPY` runs only if rows follow. A dump lists extensions' empty tables too, which the login cannot write. */

@@ -1,6 +1,7 @@
 import { getBOMEncoding, legacyHookDecode } from "@exodus/bytes/encoding-lite.js";
 
 import { WHOLE_SERVER } from "./script-review.ts";
+import { EXPORT_FACTS } from "./server-facts.ts";
 
 /** How many bytes at the start of a file show its format. */
 export const HEAD_BYTES = 4096;
@@ -15,6 +16,8 @@ export interface ScriptFormat {
 
 type DumpFormat =
   | { readonly type: "archive"; readonly format: "custom" | "tar" }
+  /** A tar file of muster's, with several archives. See server-facts.ts. */
+  | { readonly type: "export" }
   | ScriptFormat
   | { readonly type: "unusable"; readonly reason: string };
 
@@ -26,6 +29,7 @@ export function dumpFormatOf(head: Uint8Array): DumpFormat {
       ? { type: "archive", format: "custom" }
       : unusable("it was damaged by being saved as text, as PowerShell's `>` does; use `pg_dump -f FILE`");
   if (text.startsWith("toc.dat\0")) return { type: "archive", format: "tar" };
+  if (text.startsWith(`${EXPORT_FACTS}\0`)) return { type: "export" };
   if (/^-- PostgreSQL database cluster dump/m.test(text)) return unusable(WHOLE_SERVER);
   if (/^(?:[^\0]\0|\0[^\0]){8}/.test(text))
     return unusable("it is UTF-16 without a byte-order mark, or UTF-32; save it as UTF-8");
@@ -42,6 +46,7 @@ export function dumpFormatOf(head: Uint8Array): DumpFormat {
 /** Whether a file is evidently from one of PostgreSQL's programs. */
 export function isFromPostgres(head: Uint8Array): boolean {
   const text = decode(head).text.replaceAll("\0", "");
+  if (text.startsWith(EXPORT_FACTS)) return true;
   return (
     !text.startsWith("REDIS") && /^(?:PGDMP|toc\.dat)|-- PostgreSQL database (?:cluster )?dump/.test(text)
   );

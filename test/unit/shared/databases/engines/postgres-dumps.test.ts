@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import { dumpFormatOf, isFromPostgres } from "#shared/databases/engines/postgres/transfer/dump-format.ts";
+import { localeStatedBy } from "#shared/databases/engines/postgres/transfer/script-locales.ts";
 import { ScriptReview } from "#shared/databases/engines/postgres/transfer/script-review.ts";
 import { ScriptScanner } from "#shared/databases/engines/postgres/transfer/script-scanner.ts";
 import {
@@ -22,8 +23,11 @@ function scan(script: string, size = script.length) {
 
 /** Returns the statements that an import into PostgreSQL 17 runs. */
 function admitted(script: string): string[] {
-  const review = new ScriptReview(17, false);
-  const texts = scan(script).flatMap((part) => ("line" in part && review.admits(part) ? [part.text] : []));
+  const review = new ScriptReview(
+    { major: 17, role: "shop", database: "shop", options: ["work_mem"] },
+    false,
+  );
+  const texts = scan(script).flatMap((part) => ("line" in part ? (review.read(part)?.text ?? []) : []));
   review.end();
   return texts;
 }
@@ -67,9 +71,12 @@ describe("splitting", () => {
 describe("review", () => {
   test.each([
     'ALTER TABLE t OWNER TO "some; one";',
-    "GRANT ALL ON t TO bob;",
-    "REVOKE ALL ON SCHEMA public FROM PUBLIC;",
-    "ALTER DEFAULT PRIVILEGES FOR ROLE a GRANT SELECT ON TABLES TO b;",
+    "ALTER DATABASE old SET synchronous_commit TO 'off';",
+    "ALTER DATABASE old SET default_transaction_read_only TO 'on';",
+    "ALTER DATABASE old SET work_mem TO '1GB';",
+    "ALTER DATABASE old CONNECTION LIMIT = 1;",
+    "ALTER ROLE other IN DATABASE old SET search_path TO 'x';",
+    "\\set ON_ERROR_STOP on\n\\c postgres\n\\c shop\n",
     "SET SESSION AUTHORIZATION 'alice';",
     "SET transaction_timeout = 0;",
     "COMMIT;",
@@ -85,8 +92,39 @@ describe("review", () => {
   );
 
   test.each([
+    [
+      'GRANT SELECT (old, b) ON TABLE old TO old, "Old" GRANTED BY x;',
+      'GRANT SELECT (old, b) ON TABLE old TO "shop", "Old"   ;',
+    ],
+    [
+      "REVOKE GRANT OPTION FOR ALL ON t FROM postgres, PUBLIC;",
+      'REVOKE GRANT OPTION FOR ALL ON t FROM "shop", PUBLIC;',
+    ],
+    ['GRANT TEMP ON DATABASE "to" TO "muster:read";', 'GRANT TEMP ON DATABASE "shop" TO "muster:read";'],
+    [
+      "ALTER DEFAULT PRIVILEGES FOR ROLE old GRANT ALL ON TABLES TO b;",
+      'ALTER DEFAULT PRIVILEGES FOR ROLE "shop" GRANT ALL ON TABLES TO b;',
+    ],
+    [
+      "CREATE POLICY old ON t TO b, OLD USING (a SIMILAR TO old);",
+      'CREATE POLICY old ON t TO b, "shop" USING (a SIMILAR TO old);',
+    ],
+    ["CREATE USER MAPPING FOR old SERVER old;", 'CREATE USER MAPPING FOR "shop" SERVER old;'],
+    [
+      'ALTER ROLE old IN DATABASE "a b" SET "TimeZone" TO \'CET\';',
+      'ALTER DATABASE "shop" SET "TimeZone" TO \'CET\';',
+    ],
+    [
+      "CREATE COLLATION c (provider = libc, locale = 'de_DE.utf8');",
+      "CREATE COLLATION c (provider = icu, locale = 'de-DE-u-ka-shifted-kv-symbol');",
+    ],
+  ])("%j is fitted to the new owner and database", (text, expected) =>
+    expect(admitted(`ALTER TABLE t OWNER TO old; ALTER TABLE u OWNER TO b; ${text}`)).toEqual([expected]),
+  );
+
+  test.each([
     ["SELECT 1;\n\\! true\n", "line 2 has the psql command \\!"],
-    [`${HEADER}\\connect a\n\\connect b\n`, "line 5 has the psql command \\connect"],
+    [`${HEADER}\\connect a\nCREATE TABLE t ();\n\\connect b\n`, "line 6 has the psql command \\connect"],
     ["SELECT 1; ROLLBACK;", "ends the transaction"],
     ["-- Dumped from database version 18.6\n", "--engine-version 18"],
     [`${HEADER}SELECT 1;`, "lacks the last line"],
@@ -107,6 +145,22 @@ test.each([
     reason: expect.stringContaining(reason),
   });
 });
+
+test.each([
+  ["ENCODING = 'UTF8' LOCALE_PROVIDER = libc LOCALE = 'en_US.utf8'", "en_US.UTF-8"],
+  ["LC_COLLATE = 'de_DE.ISO-8859-1' LC_CTYPE = 'C'", "de_DE.UTF-8"],
+  ["LOCALE = 'C'", "C"],
+  ["LC_COLLATE = 'C' LC_CTYPE = 'en_US.UTF-8'", "C.UTF-8"],
+  ["LOCALE_PROVIDER = icu LOCALE = 'C.UTF-8' ICU_LOCALE = 'sv_SE'", "sv-SE"],
+  ["LOCALE_PROVIDER = icu LOCALE = 'C.UTF-8' ICU_LOCALE = 'en-US-u-ka-shifted-kv-symbol'", "en_US.UTF-8"],
+  ["LOCALE_PROVIDER = builtin LOCALE = 'en_US.UTF-8' BUILTIN_LOCALE = 'PG_UNICODE_FAST'", "C.UTF-8"],
+  ["LOCALE_PROVIDER = icu ICU_LOCALE = 'en' ICU_RULES = '&a < z'", null],
+  ["LOCALE = 'English_United States.1252'", null],
+  ["LOCALE = 'sr_RS.UTF-8@latin'", null],
+  ["OWNER someone", undefined],
+])("a database with %s gets the locale %s", (options, locale) =>
+  expect(localeStatedBy(`CREATE DATABASE locale WITH ${options};`)?.locale).toBe(locale),
+);
 
 test("an RDB file that holds a dump's text is still Redis's", () => {
   expect(isFromPostgres(Buffer.from(`REDIS0010${HEADER}`))).toBe(false);
