@@ -1,9 +1,10 @@
 import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { hostnameOfNode } from "#shared/registry/queries/databases.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import type { SetInfo } from "./database-observations.ts";
+import type { ReplicaInfo, SetInfo } from "./database-observations.ts";
 import type { IssueObservation } from "./issue-tracking.ts";
 import { raiseDiskReservation } from "./remedies.ts";
 import type { DetectedIssue } from "./rule-types.ts";
@@ -18,6 +19,8 @@ const GIB = 2 ** 30;
 
 const OLDEST_SESSIONS =
   "SELECT pid, usename, xact_start FROM pg_stat_activity WHERE backend_xid IS NOT NULL OR backend_xmin IS NOT NULL ORDER BY 3";
+
+const DROP_TABLE = "BEGIN READ WRITE; DROP TABLE name; COMMIT";
 
 /** `why` changes seldom, because every change is gossiped. */
 export function detectStorageIssues(
@@ -38,6 +41,25 @@ export function detectStorageIssues(
     });
   if (storage.transactionIdAge > TRANSACTION_ID_AGE_MAX) seen.push({ kind: "database_wraparound", why: "" });
   return seen;
+}
+
+/** Describes a primary that muster keeps from growing, in any engine. A switchover follows by itself if it would help. */
+export function describeDiskLimit({ name, cliName }: SetInfo, { engine, host }: ReplicaInfo, why: string) {
+  const issue = {
+    summary: `Database ${name} refuses writes on ${host}: ${why}`,
+    meaning: "Applications can only read and delete data, so that the hosts keep the space that they need.",
+  };
+  return ENGINES[engine].hasStorageFields
+    ? {
+        ...issue,
+        remedy: "Free up space on its hosts, or drop or truncate a large table:",
+        command: `psql DATABASE_URL -c '${DROP_TABLE}'`,
+      }
+    : {
+        ...issue,
+        remedy: "Delete data, or free up space on its hosts. To list them:",
+        command: `muster databases show ${cliName}`,
+      };
 }
 
 /** The `why` of `database_outgrown` is a sufficient size in GiB. */

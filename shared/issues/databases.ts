@@ -10,7 +10,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { accessIssues } from "./database-access.ts";
 import { damageIssues } from "./database-damage.ts";
 import { observedSets, type ReplicaInfo, type SetInfo } from "./database-observations.ts";
-import { storageIssues } from "./database-storage.ts";
+import { describeDiskLimit, storageIssues } from "./database-storage.ts";
 import { writeOutageOf } from "./database-write-outages.ts";
 import { hasIssue } from "./issue-tracking.ts";
 import { lostDatabases } from "./lost-data.ts";
@@ -97,6 +97,8 @@ function replicaIssues(context: IssueContext, setInfo: SetInfo, isWritable: bool
             }),
           },
         ];
+      if (kind === "database_full" && cause === "disk")
+        return [{ ...about, kind, ...describeDiskLimit(setInfo, replica, why) }];
       if (kind === "database_full")
         return [{ ...about, kind, ...describeFull(name, set, replica, { why, cause }) }];
       // During an outage, the remaining replica issues are only symptoms.

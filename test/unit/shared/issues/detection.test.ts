@@ -532,6 +532,11 @@ describe("a database on disk", () => {
       [["database_full", "about to stop on a", "switchover shop"]],
     ],
     [
+      "that has taken its share of the disk",
+      { refuses: "its disk is nearly full", onlyDeletes: true },
+      [["database_full", "refuses writes on a", "DROP TABLE"]],
+    ],
+    [
       "at its memory limit",
       { refuses: "OOM", isMemoryFull: true },
       [["database_full", "on a: OOM", "change shop --memory"]],
