@@ -282,8 +282,8 @@ export class Database implements AsyncDisposable {
   }
 
   restore(task: HostTask, sources: RestoreDeps): Promise<unknown> {
-    const { data, archive } = this.#hosted;
-    return runRestoreTask(task, { ...this.parts, ...sources, uuid: this.uuid, data, archive });
+    const { data, archive, queryAs } = this.#hosted;
+    return runRestoreTask(task, { ...this.parts, ...sources, uuid: this.uuid, data, archive, queryAs });
   }
 
   get archive(): HostedEngine["archive"] {

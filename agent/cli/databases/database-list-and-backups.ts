@@ -237,10 +237,11 @@ async function dataToRestore(
     throw new CliError([what, ...warnings, ...unreached, advice].join("; "));
   }
   for (const warning of warnings) printError(`warning: ${warning}`);
-  if (text === undefined && backup.until_ms !== undefined)
+  // A new backup has no log yet, but the restore first has the primary store it.
+  if (text === undefined && traitsOf(backup.engine)?.hasDumps === false)
     return {
       body: { at: "latest" as const },
-      from: `its archive (complete up to ${formatTime(backup.until_ms)} or later)`,
+      from: `its archive (complete up to ${formatTime(backup.until_ms ?? backup.at_ms)} or later)`,
       warnings: unreached,
     };
   return {

@@ -46,7 +46,7 @@ export interface HostedEngine {
   /** Does the slow part of a primary's demotion while it still accepts writes. Absent if there is none. */
   readonly prepareSwitchover?: () => Promise<void>;
   /** Logs in to this replica over the network as the application does, and reads from it. Rejects with the cause. */
-  readonly queryAs?: (login: Login, options: { readonly usesTls: boolean }) => Promise<void>;
+  readonly queryAs: (login: Login, options: { readonly usesTls: boolean }) => Promise<void>;
   /** Absent if the engine has the trait `hasDumps`. */
   readonly archive?: ArchiveDriver;
   /** Null if the engine has no sharding. */

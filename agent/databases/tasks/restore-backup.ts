@@ -83,7 +83,7 @@ interface Parts extends RestoreDeps {
   readonly loop: Pick<DatabaseLoop, "error">;
   readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
   readonly archive: ArchiveDriver | undefined;
-  readonly queryAs?: HostedEngine["queryAs"];
+  readonly queryAs: HostedEngine["queryAs"];
   readonly data: () => Promise<DataFiles>;
   readonly report: () => Promise<EngineReport | null>;
   readonly installed: () => Promise<string | null>;
@@ -148,7 +148,7 @@ async function requireUsable({ params, signal, appendLog }: HostTask, parts: Par
   const { registry, clock, uuid, openLogins, queryAs, report } = parts;
   const { user: login, replicaSet } =
     assignmentOf(registry.state, uuid, openLogins)?.desiredState(uuid) ?? {};
-  if (!login || queryAs === undefined) return;
+  if (!login) return;
   for (const startMs = clock.monotonicMs(); ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
     try {
       await queryAs(login, { usesTls: replicaSet?.tls !== undefined });

@@ -175,6 +175,7 @@ export class Agent extends AgentProcess {
       },
       startWatchdog: () => {},
       leaseRecipient: { engine: "tarantool", workDir: WORK_DIR },
+      queryAs: async () => {},
       sharding: null,
       completeUpgrade: null,
     };

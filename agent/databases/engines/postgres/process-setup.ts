@@ -19,6 +19,7 @@ import { DATA_DIRECTORY, GUARD_SOCKET, REWOUND_WAL_PREFIX } from "./guard/messag
 import { findInstallations, parseVersion } from "./installations.ts";
 import { LocalControl } from "./local-control.ts";
 import { localSessions } from "./open-session.ts";
+import { queryPostgresAs } from "./query-as.ts";
 import { loadClientLibrary } from "./session.ts";
 import { slowestQueries } from "./slowest-queries.ts";
 import { updateExtensions } from "./update-extensions.ts";
@@ -109,6 +110,8 @@ async function hostPostgres(
     // The shutdown's own checkpoint then has little left to write.
     prepareSwitchover: () => control.checkpoint(),
     archive: new PostgresArchive({ clock, control }, { workDir, port: listen.port }),
+    queryAs: (login, { usesTls }) =>
+      queryPostgresAs(clock, login, { host: listen.address, port: listen.port, usesTls }),
     sharding: null,
     completeUpgrade: async ({ isReconfiguration, desired, appendLog }) => {
       const state = isReconfiguration ? undefined : desired();
