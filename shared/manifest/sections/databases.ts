@@ -97,8 +97,7 @@ function desiredOf(name: string, spec: DatabaseSpec, before: Fields | null): Fie
   const memory = spec.memory === undefined ? null : mibOf(spec.memory) * MIB;
   const refusal = refusedFieldOf(engine, { ...storage, memory }, options);
   if (refusal !== null) throw invalid([...path, refusal.field], refusal.rule);
-  if (before === null) requireLevelForLocale(state, storage);
-  else if (storage.locale !== undefined)
+  if (before !== null && storage.locale !== undefined)
     requireUnchanged([...path, "locale"], before.locale ?? DEFAULT_LOCALE, storage.locale);
   return {
     engine,
@@ -127,6 +126,7 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
       "a staged change gives another database this name; see `muster topology diff`",
     );
   const desired = desiredOf(name, spec, null);
+  requireLevelForLocale(draft.state, storageFieldsIn({ locale: spec.locale }));
   const { engine, memory, port, read_port, tls, backup_interval_h, options } = desired;
   const { count: replicas, ...growth } = initialReplicasOf(spec.replicas, draft.state.members.size);
   const mode = initialDurabilityOf(spec.durability, options);
