@@ -104,10 +104,17 @@ function electSuccessor(
   const canReceive = (highest.report.confirmsFrom ?? 0) <= (primary.writer?.term ?? 0);
   const isInFlight = primary.position !== null && !highest.isCaughtUp && canSend && canReceive;
   if (isInFlight && vacantMs < BACKOFF_MS) return null;
-  if (quorum === null)
-    return mayBeOutdone(view, primary, highest, unreported)
-      ? null
-      : elect(highest, "it has the most data of the available replicas");
+  if (quorum === null) {
+    if (mayBeOutdone(view, primary, highest, unreported)) return null;
+    // Catching up from a flawed replica gets one attempt, since a `fast` set prefers to be available.
+    const isFirstAttempt = primary.former === primary.writer?.node;
+    const flawed = witnesses.find((one) => !mayServe(one) && compareData(one, highest) > 0);
+    return elect(
+      highest,
+      "it has the most data of the available replicas",
+      isFirstAttempt ? flawed : undefined,
+    );
+  }
   const hasAllOf = (one: Candidate, recorded = Infinity): boolean =>
     // A lone primary has yet to rely on the replicas that were added to it.
     (recorded === 1 && one.node === primary.writer?.node) ||

@@ -25,6 +25,7 @@ const RARE_SEEDS = [
   10_088, // A Redis primary has replicated a write that its full disk refused.
   11_928, // Replicas that have lost their positions must wait for the former primary to load.
   16_577, // A restarted Tarantool has replicated since, while another with more data is still loading.
+  3_002_889, // A fast PostgreSQL catches up from a damaged one.
   2_008_905, // An agent with an outdated registry starts beside a PostgreSQL whose lease has lapsed.
 ];
 

@@ -70,6 +70,8 @@ export class Oracle {
   #lastAcknowledgedMs = 0;
   /** The data that the next primary must start with, after a restore. */
   #backup: readonly Write[] | null = null;
+  /** The primary whose data the restore replaces. A restore must work without any of the other replicas. */
+  #restoredOver: EngineProcess | null = null;
 
   constructor(cluster: Cluster, isSafe: boolean) {
     this.#cluster = cluster;
@@ -113,7 +115,7 @@ export class Oracle {
   }
 
   acknowledge(write: Write, by: EngineProcess): void {
-    if (!this.#isSafe && by.hasOutlivedLease === true) return;
+    if (by.hasOutlivedLease === true && (!this.#isSafe || by === this.#restoredOver)) return;
     if (by !== this.#writer && this.#writer?.data.includes(write) === false)
       this.fail(`late acknowledgement: the next primary lacks ${write.key}`);
     if (by === this.#writer) this.#latest = write;
@@ -138,6 +140,7 @@ export class Oracle {
 
   expectRestore(backup: readonly Write[]): void {
     this.#backup = backup;
+    this.#restoredOver = this.#writer;
   }
 
   onCommit(command: Command, by: Agent | undefined): void {

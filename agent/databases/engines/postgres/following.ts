@@ -62,9 +62,7 @@ export class Following {
     const position = positionOf(snapshot);
     if (set?.from === undefined || snapshot.guard.primary !== null) return null;
     if (position !== null && TIMELINE_COMPARATOR.reaches(position, set.from)) return null;
-    const peers = set.peers.filter(
-      ({ uuid }) => set.inSync?.includes(uuid) !== false || set.promise === "safe",
-    );
+    const { peers } = set;
     const statuses = await Promise.all(
       peers.map(({ address }) => this.#replica.control.inspectPeer(address, desired).catch(() => null)),
     );
