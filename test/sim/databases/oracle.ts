@@ -115,7 +115,7 @@ export class Oracle {
   }
 
   acknowledge(write: Write, by: EngineProcess): void {
-    if (by.hasOutlivedLease === true && (!this.#isSafe || by === this.#restoredOver)) return;
+    if (this.#isVoid(by)) return;
     if (by !== this.#writer && this.#writer?.data.includes(write) === false)
       this.fail(`late acknowledgement: the next primary lacks ${write.key}`);
     if (by === this.#writer) this.#latest = write;
@@ -127,7 +127,7 @@ export class Oracle {
   /** Checks that a write which a `safe` primary acknowledges right now is on another replica too. */
   checkConfirmed(write: Write, by: EngineProcess): void {
     const { readiness, formerQuorum = Infinity } = this.#record ?? {};
-    if (!this.#isSafe || Math.min(readiness?.quorum ?? 1, formerQuorum) < 2) return;
+    if (!this.#isSafe || this.#isVoid(by) || Math.min(readiness?.quorum ?? 1, formerQuorum) < 2) return;
     const has = ({ engine }: Machine): boolean =>
       engine !== by && engine?.data.findLast((one) => one === write) !== undefined;
     if (!this.#cluster.world.machines.some(has)) this.fail(`unconfirmed write: no replica has ${write.key}`);
@@ -153,6 +153,11 @@ export class Oracle {
     if (command.type !== "master.grant" || before === undefined) return;
     if (before.restore?.awaited === true) this.#expectBackup();
     else if (!this.#isSafe) this.#excuseUnavailable(before, command.node, by);
+  }
+
+  /** Whether nothing is promised about the writes that a database acknowledges now. */
+  #isVoid(engine: EngineProcess): boolean {
+    return engine.hasOutlivedLease === true && (!this.#isSafe || engine === this.#restoredOver);
   }
 
   #observeData(machine: Machine): void {
