@@ -46,7 +46,7 @@ export function accessIssues({ name, cliName, primary }: SetInfo): DetectedIssue
         summary: `Database ${name} has used up its ${why} connections`,
         meaning: "Applications cannot open further connections.",
         remedy: "Shrink the applications' pools, or raise the option max_connections. To see who holds them:",
-        command: `muster databases psql ${cliName} -- -c 'SET ROLE NONE' -c '${SESSIONS}'`,
+        command: `muster databases psql ${cliName} -c 'SET ROLE NONE' -c '${SESSIONS}'`,
       },
     ];
   });

@@ -24,7 +24,8 @@ export function databasePsqlCommand(databases: Command): void {
     "open psql on a PostgreSQL's primary, also when its connections are used up",
   )
     .argument("<name>", DATABASE_HELP)
-    .argument("[arguments...]", "psql's own arguments, after `--`")
+    .argument("[arguments...]", "psql's own arguments, such as -c SQL")
+    .allowUnknownOption()
     .action(async (name: string, args: readonly string[], options: ConnectionOptions) => {
       const access = await callApi(await targetOf(options), "GET /databases/sets/:set/console", {
         set: name,

@@ -139,7 +139,7 @@ test("an administrator gets a session, the slowest queries and an issue, while t
   const [remedy = ""] = /muster databases psql busy .*/.exec(await status()) ?? [];
   expect(await runShellOn(own, remedy)).toMatch(/busy .* idle +\| +4/);
   const session = mentioned("muster databases psql shop").replace("shop", "busy");
-  expect(await runShellOn(own, `echo 'SELECT current_user' | ${session} -- -At`)).toContain("busy");
+  expect(await runShellOn(own, `echo 'SELECT current_user' | ${session} -At`)).toContain("busy");
   await expect(runShellOn(own, `${session} -- -c 'TABLE pg_authid'`)).rejects.toThrow("permission denied");
   for (const agent of agents) {
     const { out } = await new MusterCommand(agent).run("databases", "show", "busy");

@@ -22,6 +22,8 @@ export const NEW_DATABASE = /^CREATE\s+DATABASE\b/i;
 const SUPERFLUOUS = [
   // The whole script runs in one transaction, and as one role.
   /^(?:BEGIN|START\s+TRANSACTION|COMMIT|END|(?:RE)?SET\s+(?:SESSION\s+AUTHORIZATION|ROLE))\b/i,
+  // Muster sets the limit itself.
+  /^ALTER\s+DATABASE\s.*\sCONNECTION\s+LIMIT\s[\s=\d-]*;$/i,
   // A newer pg_dump sets timeouts that an older server does not know.
   /^SET\s+(?:\w+_timeout|default_tablespace|default_with_oids)\b/i,
   /^(?:(?:CREATE|DROP)\s+DATABASE|COMMENT\s+ON\s+(?:DATABASE|EXTENSION)|CREATE\s+SCHEMA\s+"?public"?\s*;)/i,
@@ -30,7 +32,7 @@ const SUPERFLUOUS = [
 const CLEANUP = /^(?:DROP\s|ALTER\s.*\sDROP\s|CREATE OR REPLACE VIEW|SELECT pg_catalog\.lo_unlink)/i;
 /** What belongs to the source's server, by its name for the job's log. */
 const OMITTED = {
-  "the database's limits and flags": /^ALTER\s+DATABASE\s/i,
+  "the database's flags": /^ALTER\s+DATABASE\s/i,
   "the database's security label": /^SECURITY\s+LABEL\s+FOR\s+\S+\s+ON\s+DATABASE\s/i,
   "publications and subscriptions": /^(?:CREATE|ALTER|COMMENT\s+ON)\s+(?:PUBLICATION|SUBSCRIPTION)\s/i,
 };
