@@ -83,12 +83,13 @@ export function createDatabaseSteps(
   // The first node becomes the primary.
   const hosts = oldestFirst(view, engine, byFewestPrimaries(view.registry, found.hosts));
   const nodes = hosts.map(({ peer }, i) => ({ uuid: replicas[i] ?? "", peer, port: own }));
+  // A `safe` database accepts no writes until enough replicas are ready. Replicas with storage first copy the primary's files.
+  const needsReplicas = (spec.promise === "safe" && nodes.length > 1) || ENGINES[engine].hasStorageFields;
   const steps: StepSpec[] = [
     hostStep(view.registry, { name, engine }, nodes),
     joinStep({ ...spec, ...found.recorded, port, nodes }, nodes[0]?.peer ?? ""),
     ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced"), ...readySteps(nodes)]),
-    // Such replicas start by copying the primary's files, and commits wait until enough of them have.
-    ...(ENGINES[engine].hasStorageFields && restore === undefined ? readySteps(nodes) : []),
+    ...(needsReplicas && restore === undefined && spec.source === undefined ? readySteps(nodes) : []),
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
   ];

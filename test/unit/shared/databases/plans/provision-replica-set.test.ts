@@ -96,6 +96,13 @@ test("a replica buffer that does not fit beside other databases' limits refuses 
   expect(plan.log.at(-1)).toContain("buffer (its databases already reserve 3072 of 4096 MiB)");
 });
 
+test("a new safe database is reported only once its replicas can confirm writes", () => {
+  const view = clusterViewOf(withHosts(2), [host(["redis"]), host(["redis"])]);
+  const waits = (fields: Partial<SetSpec>) =>
+    JSON.stringify(createDatabaseSteps(view, { ...SPEC, ...fields })).includes("databases.await_ready");
+  expect([waits({ promise: "safe" }), waits({ promise: "fast" })]).toEqual([true, false]);
+});
+
 test("skips ports in use on any host", () => {
   const log = withHosts(3);
   const { liveness, report } = host([]);
