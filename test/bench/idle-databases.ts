@@ -22,7 +22,7 @@ export async function benchIdleDatabases(report: Report, fleet: TestFleet): Prom
   let created = 0;
   for (const count of COUNTS) {
     for (; created < count; created += 1) {
-      const request = { name: `idle-${created}`, replicas: 1, memory_mb: 32 };
+      const request = { name: `idle-${created}`, replicas: 1, memory_mb: 32, durability: "fast" };
       await untilJobSucceeds(agent, await agent.post("/muster/v1/databases", request));
     }
     await sleep(SETTLE_S * 1000);

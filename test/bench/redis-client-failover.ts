@@ -77,7 +77,7 @@ async function deployWithMuster(fleet: TestFleet): Promise<Deployment> {
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   const [agent] = agents as [AgentProcess];
-  await runJob(agent, "/muster/v1/databases", { name: NAME });
+  await runJob(agent, "/muster/v1/databases", { name: NAME, durability: "fast" });
   const access = async () => (await agent.get(`/muster/v1/databases/sets/${NAME}`)).json as DatabaseAccess;
   const { user, password } = await access();
   let host = "";

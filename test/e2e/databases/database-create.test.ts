@@ -41,6 +41,8 @@ afterAll(() => stack.disposeAsync());
 const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAccess> =>
   (await agent.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
 
+const portOf = ({ address }: AgentProcess, { port }: DatabaseAccess): string => `${address}:${port}`;
+
 /** Retries once after a port conflict: the leader may not know yet which ports a just-started host has in use. */
 async function createDatabase(agent: AgentProcess, spec: object): Promise<void> {
   const create = async () => untilJobSucceeds(agent, await agent.post("/muster/v1/databases", spec));
@@ -94,7 +96,7 @@ test.each(["redis", "tarantool"])(
     await using client: TestClient =
       engine === "redis" ? new RedisClient(login) : await TarantoolClient.start(login);
     const [primary] = access.nodes;
-    await client.write(primary?.address ?? "", "a", "x");
+    await client.write(portOf(first, access), "a", "x");
 
     // Stop the primary's agent: a replica takes over without losing the write.
     const host = agents.find((agent) => agent.name === primary?.host) as AgentProcess;
@@ -164,7 +166,7 @@ test("a lost host's replica is recreated elsewhere, and the old one is retired w
   await createDatabase(first, { name: "kept", replicas: 3 });
   const before = await accessTo(first, "kept");
   await using client = new RedisClient({ name: "kept", password: before.password ?? "" });
-  await client.write(before.nodes[0]?.address ?? "", "a", "x");
+  await client.write(portOf(first, before), "a", "x");
   const expectReplicated = async (address = "") => expect(await client.missing(address, ["a"])).toEqual([]);
   await vi.waitFor(() => expectReplicated(before.nodes[1]?.address), LONG);
   // Wait until the replica's host also reports that it is replicating.

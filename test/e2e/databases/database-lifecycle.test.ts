@@ -74,6 +74,9 @@ async function memoryAt({ user, password }: DatabaseAccess, address: string): Pr
   return stdout;
 }
 
+/** For the tests that write at a replica's own port, which a `safe` Redis refuses. */
+const FAST = ["--durability", "fast"] as const;
+
 const CHANGED_PORTS = [
   ["redis", 15_000],
   ["tarantool", 15_010],
@@ -81,7 +84,7 @@ const CHANGED_PORTS = [
 
 test.each(CHANGED_PORTS)("%s: `databases change` takes effect on all hosts", async (engine, port) => {
   const name = `shop-${engine}`;
-  const before = await databases("create", name, "--engine", engine, "--memory", "64M");
+  const before = await databases("create", name, "--engine", engine, "--memory", "64M", ...FAST);
   const [writer] = before.nodes;
   {
     await using client = await clientOf(before);
@@ -139,7 +142,7 @@ test.each(["redis", "tarantool"])(
   "%s: `databases switchover` promotes a replica without losing acknowledged writes",
   async (engine) => {
     const name = `moved-${engine}`;
-    const before = await databases("create", name, "--engine", engine, "--memory", "64M");
+    const before = await databases("create", name, "--engine", engine, "--memory", "64M", ...FAST);
     const third = before.nodes[2];
     await using client = await clientOf(before);
     // Write continuously during the switchovers; every acknowledged write must survive.
@@ -182,7 +185,17 @@ test.each(["redis", "tarantool"])(
   "%s: a backup can be restored in place or into a new database",
   async (engine) => {
     const name = `kept-${engine}`;
-    const created = await databases("create", name, "--engine", engine, "--replicas", "2", "--memory", "64M");
+    const created = await databases(
+      "create",
+      name,
+      "--engine",
+      engine,
+      "--replicas",
+      "2",
+      "--memory",
+      "64M",
+      ...FAST,
+    );
     const addressOf = async () => (await databases("show", name)).nodes[0]?.address ?? "";
     await using client = await clientOf(created);
     await client.write(await addressOf(), "a", "x");
@@ -236,7 +249,7 @@ test.each(["redis", "tarantool"])(
       options: { [option]: expect.anything() },
     });
     const restored = await databases("show", `${name}-anew`);
-    expect(restored.engine).toBe(engine);
+    expect(restored).toMatchObject({ engine, promise: "fast" });
     await using reader = await clientOf(restored);
     expect(await reader.missing(restored.nodes[0]?.address ?? "", ["a", "b"])).toEqual(["b"]);
     await must("databases", "delete", `${name}-anew`, "--no-backup", "--force");
@@ -250,7 +263,7 @@ test.each(["redis", "tarantool"])(
   async (engine) => {
     const name = `newer-${engine}`;
     const program = engine === "redis" ? "redis-server" : "tarantool";
-    const before = await databases("create", name, "--engine", engine, "--memory", "64M");
+    const before = await databases("create", name, "--engine", engine, "--memory", "64M", ...FAST);
     const [writer] = before.nodes;
     await using client = await clientOf(before);
     await client.write(writer?.address ?? "", "a", "x");
@@ -323,7 +336,7 @@ test("a destructive command prompts in an interactive shell, but not in a script
 });
 
 test("`databases switchover --force` promotes a stale replica when there is no primary", async () => {
-  const created = await databases("create", "left", "--replicas", "2");
+  const created = await databases("create", "left", "--replicas", "2", ...FAST);
   const [writer, other] = created.nodes.map(
     (node) => agents.find(({ name }) => name === node.host) as AgentProcess,
   );

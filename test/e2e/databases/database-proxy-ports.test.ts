@@ -74,7 +74,9 @@ test.each(["redis", "tarantool"])(
     for (const { address } of agents)
       await vi.waitFor(async () => {
         expect(await client.missing(`${address}:${reading}`, keys)).toEqual([]);
-        await expect(client.write(`${address}:${reading}`, "read", "x")).rejects.toThrow(/read.?only/i);
+        await expect(client.write(`${address}:${reading}`, "read", "x")).rejects.toThrow(
+          /read.?only|NOPERM/i,
+        );
       }, LONG);
 
     // Proxied connections survive an agent restart. Avoid restarting the leader: on a busy machine the election can

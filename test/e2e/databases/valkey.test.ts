@@ -44,7 +44,7 @@ beforeAll(async () => {
 afterAll(() => stack.disposeAsync());
 
 test.skipIf(valkey === undefined)("a Valkey database is created, backed up and restored", async () => {
-  const created = await cli.databases("create", "shop", "--engine", "valkey");
+  const created = await cli.databases("create", "shop", "--engine", "valkey", "--durability", "fast");
   expect(created).toMatchObject({ engine: "redis", nodes: [{ takes_writes: true }, {}] });
   await using client = new RedisClient({ name: "shop", password: created.password ?? "" });
   await client.write(created.nodes[0]?.address ?? "", "a", "x");

@@ -81,6 +81,9 @@ async function emptyTablesOf({ hosts }: OldCluster): Promise<string[]> {
 /** The databases whose ports 0.4.0 chose. */
 const WITH_CHOSEN_PORTS = new Set(["cache", "ledger", "orders", "shop"]);
 
+/** The databases for which 0.4.0 chose `fast`. */
+const FAST_BY_DEFAULT = new Set(["cache", "shop"]);
+
 interface Change {
   readonly name: string;
   readonly action: string;
@@ -89,7 +92,7 @@ interface Change {
 
 /**
  * Returns the changes that applying a file would make, except those that only undo the raise: they reset what it made
- * explicit, or publish a port that it made private.
+ * explicit, publish a port that it made private, or choose the `fast` that an old export names.
  */
 async function planOf(cluster: OldCluster, fileAndFlags: string, cli: string): Promise<Change[]> {
   const { changes } = JSON.parse(await cluster.muster(`apply --dry-run --json -f ${fileAndFlags}`, { cli }));
@@ -99,7 +102,9 @@ async function planOf(cluster: OldCluster, fileAndFlags: string, cli: string): P
     fields.every(({ field, from, to }) =>
       field === "port"
         ? from === null && WITH_CHOSEN_PORTS.has(name)
-        : to === null && EXPLICIT_FIELDS.includes(field),
+        : field === "durability"
+          ? to === "fast" && FAST_BY_DEFAULT.has(name)
+          : to === null && EXPLICIT_FIELDS.includes(field),
     );
   return (changes as Change[]).filter((change) => !isReset(change));
 }
@@ -164,6 +169,10 @@ describe.each(CLUSTERS)("a cluster of $name with every kind of object", ({ histo
     });
     const quiet = sleep(QUIET_MS);
     await useCli(cluster, oldCli, hosts[0]);
+    const durabilityOf = async (name: string) =>
+      (await cluster.request("GET", `/muster/v1/databases/sets/${name}`)).promise;
+    await expect.poll(() => durabilityOf("cache"), LONG).toBe("safe");
+    expect(await durabilityOf("shop"), "a cache that evicts any key").toBe("fast");
     await writers.untilMore();
     await writers.expectNoLostWrites();
     for (const [line, plan] of plans)

@@ -171,6 +171,11 @@ export const DATABASE_OBJECTS: readonly TestObject[] = [
       managed("books", "create books --engine postgres --replicas 2 --memory 256M --disk 1G --port 10005"),
     ),
   },
+  {
+    name: "a Redis that is fast by choice",
+    since: "0.7.0",
+    ...managed("scores", "create scores --durability fast --memory 64M --port 10006"),
+  },
   { name: "a declared Redis", since: "0.2.0", ...assembled(new Declared("sessions", "redis", 7000, 2)) },
   { name: "a declared Tarantool", since: "0.2.0", ...assembled(new Declared("items", "tarantool", 7001, 2)) },
   {

@@ -13,6 +13,8 @@ export const RAISE_CHANGES: readonly RegExp[] = [
   /^added record (?:instances|elasticClusters) .* isIpv4Only: true$/,
   /^removed record (?:replicaSets|configVersions \S+ replicaSets) .* isSingleByChoice:/,
   /^added record (?:replicaSets|configVersions \S+ replicaSets) .* (?:growsTo: 3|promise: "fast")$/,
+  // The database that was fast only by the former default becomes safe.
+  /^added record replicaSets cache#\S+ promise: "safe"$/,
   // A port that an earlier version may have chosen becomes private.
   /^added record (?:replicaSets|configVersions \S+ replicaSets) .* isPortPrivate: true$/,
   // An instance's owner becomes a field.

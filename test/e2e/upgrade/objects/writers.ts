@@ -7,8 +7,8 @@ import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
 import { connectToProxy, type DatabaseClient } from "./database-client.ts";
 import { LONG, type OldCluster } from "./old-cluster.ts";
 
-/** The `safe` databases of the tables, one of each engine. */
-const DATABASES = ["ledger", "orders", "books"];
+/** The `safe` databases of the tables, one of each engine, and the one that becomes `safe` after the raise. */
+const DATABASES = ["ledger", "orders", "books", "cache"];
 const PAUSE_MS = 500;
 
 interface DatabaseWriter {
