@@ -324,9 +324,9 @@ export class Reinitializer implements AsyncDisposable {
     const { spaceFactor } = await this.#deps.data();
     const ownBytes = await this.#copies.dataBytes();
     const keeps = this.pendingRequest?.keeps ?? true;
-    const shortage = await this.#checkSpace(
-      Math.max(ownBytes, primaryBytes) * spaceFactor - (keeps ? 0 : ownBytes),
-    );
+    // A replica that has filled its disk must be able to give way to the smaller data of its primary.
+    const copyBytes = keeps ? Math.max(ownBytes, primaryBytes) : primaryBytes || ownBytes;
+    const shortage = await this.#checkSpace(copyBytes * spaceFactor - (keeps ? 0 : ownBytes));
     return (
       shortage &&
       `${shortage} to retain the old data during a resync; free up space, or discard the old data with \`muster databases resync NODE --discard\``
