@@ -53,7 +53,7 @@ export function describeDiskLimit({ name, cliName }: SetInfo, { engine, host }: 
     ? {
         ...issue,
         remedy: "Free up space on its hosts, or drop or truncate a large table:",
-        command: `psql DATABASE_URL -c '${DROP_TABLE}'`,
+        command: `muster databases psql ${cliName} -- -c '${DROP_TABLE}'`,
       }
     : {
         ...issue,

@@ -17,6 +17,7 @@ import {
   TestFleet,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
+import { runShellOn } from "#test/support/host-shell.ts";
 
 // A runaway database on three hosts with small disks, beside a Redis that is not to blame.
 
@@ -111,26 +112,14 @@ describe.runIf(process.getuid?.() === 0)("a database that fills its disks", { ti
     const { command } = await hosts.untilIssue("database_full", "shop refuses writes");
     await hosts.expectOthersUnharmed();
     expect(await run("SELECT n FROM orders")).toEqual(expect.arrayContaining(acknowledged));
-    const remedy = /'(.*)'/.exec(command ?? "")?.[1] ?? expect.unreachable();
-    await run(remedy.replace("name", "more"));
+    const drop = (table: string) =>
+      runShellOn(hosts.agents[0] as AgentProcess, (command ?? "").replace("TABLE name", `TABLE ${table}`));
+    await drop("more");
     await vi.waitFor(() => run("INSERT INTO orders VALUES (-2)"), LONG);
 
-    const { logins } = (await hosts.cli.runJson(
-      "databases",
-      "logins",
-      "add",
-      "shop",
-      "boss",
-      "--role",
-      "admin",
-    )) as DatabaseAccess;
     await writeUntil(/pg_hba/, (n) => run(`BEGIN READ WRITE; ${insert("junk", n, 50)}; COMMIT`));
     await hosts.expectOthersUnharmed();
-    await sql(
-      hosts.addressOf(shop),
-      { user: "boss", password: logins[0]?.password ?? "" },
-      remedy.replace("name", "junk"),
-    );
+    await drop("junk");
     await vi.waitFor(() => run("INSERT INTO orders VALUES (-3)"), LONG);
     expect(await run("SELECT n FROM orders")).toEqual(expect.arrayContaining(acknowledged));
   });

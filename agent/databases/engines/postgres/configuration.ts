@@ -32,12 +32,11 @@ interface Applied {
 /** A trial without data runs `initdb`. */
 const TRIAL_MS_MAX = 60_000;
 
-/** Any session can override the read-only default. If the database goes on growing that way, only `admin` logins get in. */
+/** Any session can override the read-only default. If the database goes on growing that way, only administrators get in. */
 export function admittedBy(desired: DesiredEngineState): DesiredEngineState {
-  const { diskLimit, user, logins = [] } = desired;
+  const { diskLimit, logins = [] } = desired;
   if (diskLimit !== "overrun") return desired;
-  const admins = logins.filter(({ role }) => role === "admin");
-  return { ...desired, user: user && { ...user, name: "muster:nobody" }, logins: admins };
+  return { ...desired, user: null, logins: logins.filter(({ role }) => role === "admin") };
 }
 
 /** A replica's configuration files, and a primary's logins and database. */
