@@ -52,8 +52,9 @@ async function startHosts(stack: AsyncDisposableStack, disksMib: readonly number
     return client.sendCommand(command).finally(() => client.isOpen && client.destroy());
   };
   const bystander = await create("other", "--engine", "redis", "--memory", "64M");
-  const untilIssue = (kind: string, summary: string): Promise<Issue> =>
+  const untilIssue = (kind: string, summary: string, meanwhile?: () => Promise<void>): Promise<Issue> =>
     vi.waitFor(async () => {
+      await meanwhile?.();
       const { issues } = (await first.get("/muster/v1/issues")).json as { issues: Issue[] };
       const found = issues.find((one) => one.kind === kind && one.summary.includes(summary));
       return found ?? expect.unreachable(JSON.stringify(issues.map((one) => one.summary)));
@@ -98,18 +99,26 @@ async function sql(address: string, login: Pick<DatabaseAccess, "user" | "passwo
 describe.runIf(process.getuid?.() === 0)("a database that fills its disks", { timeout: 600_000 }, () => {
   test("PostgreSQL turns read-only, then shuts out clients that override that, and the remedy works", async () => {
     await using stack = new AsyncDisposableStack();
-    const hosts = await startHosts(stack, [600, 600, 600]);
+    // On smaller disks, a few WAL segments take a replica from one limit to the next.
+    const hosts = await startHosts(stack, [1200, 1200, 1200]);
     const shop = await hosts.create("shop", "--engine", "postgres", "--memory", "256M", "--disk", "256M");
     const run = (text: string) => sql(hosts.addressOf(shop), shop, text);
     await run("CREATE TABLE orders (n int)");
-    for (const name of ["junk", "more"])
+    for (const name of ["junk", "more", "kept"])
       await run(`CREATE TABLE ${name} (text text); ALTER TABLE ${name} ALTER text SET STORAGE PLAIN`);
     const insert = (table: string, n: number, rows: number) =>
       `INSERT INTO orders VALUES (${n}); INSERT INTO ${table} SELECT repeat('x', 7000) FROM generate_series(1, ${rows})`;
-    await run(insert("more", -1, 9000));
+    for (const table of ["more", "more", "kept", "kept", "kept", "kept"]) await run(insert(table, -1, 9000));
 
-    const acknowledged = await writeUntil(/read-only transaction/, (n) => run(insert("junk", n, 150)));
-    const { command } = await hosts.untilIssue("database_full", "shop refuses writes");
+    const acknowledged: number[] = [];
+    const fill = async (): Promise<void> => {
+      const first = (acknowledged.at(-1) ?? -2) + 2;
+      const numbers = await writeUntil(/read-only transaction/, (n) => run(insert("junk", first + n, 150)));
+      acknowledged.push(...numbers.map((n) => first + n));
+    };
+    await fill();
+    // A checkpoint can free enough WAL for some more writes.
+    const { command } = await hosts.untilIssue("database_full", "shop refuses writes", fill);
     await hosts.expectOthersUnharmed();
     expect(await run("SELECT n FROM orders")).toEqual(expect.arrayContaining(acknowledged));
     const drop = (table: string) =>
@@ -117,7 +126,7 @@ describe.runIf(process.getuid?.() === 0)("a database that fills its disks", { ti
     await drop("more");
     await vi.waitFor(() => run("INSERT INTO orders VALUES (-2)"), LONG);
 
-    await writeUntil(/pg_hba/, (n) => run(`BEGIN READ WRITE; ${insert("junk", n, 50)}; COMMIT`));
+    await writeUntil(/pg_hba/, () => run(`BEGIN READ WRITE; ${insert("junk", -1, 100)}; COMMIT`));
     await hosts.expectOthersUnharmed();
     await drop("junk");
     await vi.waitFor(() => run("INSERT INTO orders VALUES (-3)"), LONG);
