@@ -1,6 +1,5 @@
 import { ADMIN_DATABASE } from "#shared/databases/engines/postgres/server-settings.ts";
 import { ENGINE_CHANGE_MS_MAX } from "#shared/lib/limits.ts";
-import { errorCode } from "#shared/lib/system-error-code.ts";
 import { canonicalLocale, DEFAULT_LOCALE, icuLocaleOf, localeOfIcu } from "#shared/model/locales.ts";
 import type { Session } from "./session.ts";
 
@@ -11,7 +10,6 @@ import type { Session } from "./session.ts";
 export const TEMPLATE = "template1";
 /** A `DROP DATABASE` that did not finish leaves its database with this connection limit. */
 export const IS_VALID = "datconnlimit <> -2";
-const FEATURE_NOT_SUPPORTED = "0A000";
 
 /** Returns the names of the main database, the further ones and the template. */
 export async function listDatabases(session: Session, which: "all" | "open"): Promise<readonly string[]> {
@@ -75,21 +73,22 @@ export async function localeOf(session: Session, database: string): Promise<stri
  */
 export async function setLocale(session: Session, database: string, locale: string): Promise<void> {
   const icu = icuLocaleOf(locale);
+  // A server without ICU would accept the change, and then refuse every session in the database.
+  if (
+    icu !== null &&
+    (await session.query("SELECT FROM pg_collation WHERE collname = 'und-x-icu'")).length === 0
+  )
+    throw new Error(
+      `the locale ${locale} needs ICU, which this host's PostgreSQL was built without; install a build that has it, or choose \`--locale C.UTF-8\``,
+    );
   const libc = session.quoteText(locale === "C" ? locale : DEFAULT_LOCALE);
   const provider = icu === null ? "'c', NULL" : `'i', ${session.quoteText(icu)}`;
   const where = `WHERE datname = ${session.quoteText(database)}`;
-  await session
-    .query(
-      `UPDATE pg_database SET (datlocprovider, ${await icuColumnOf(session)}, datcollate, datctype)
+  await session.query(
+    `UPDATE pg_database SET (datlocprovider, ${await icuColumnOf(session)}, datcollate, datctype)
        = (${provider}, ${libc}, ${libc}) ${where};
      UPDATE pg_database SET datcollversion = pg_database_collation_actual_version(oid) ${where}`,
-    )
-    .catch((error: unknown) => {
-      if (errorCode(error) !== FEATURE_NOT_SUPPORTED) throw error;
-      throw new Error(
-        `the locale ${locale} needs ICU, which this host's PostgreSQL was built without; install a build that has it, or choose \`--locale C.UTF-8\``,
-      );
-    });
+  );
 }
 
 async function icuColumnOf(session: Session): Promise<string> {
