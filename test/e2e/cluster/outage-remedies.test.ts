@@ -72,7 +72,7 @@ beforeAll(async () => {
   await untilSettled(fleet.agents);
   await untilCertified([two]);
   shop = JSON.parse(
-    await runOrFail("muster databases create shop --replicas 3 --memory 16M --json"),
+    await runOrFail("muster databases create shop --replicas 3 --memory 16M --durability fast --json"),
   ) as DatabaseAccess;
 });
 afterAll(() => stack.disposeAsync());

@@ -68,7 +68,7 @@ beforeAll(async () => {
   const formed = fleet.startCluster(2);
   browser = stack.use(await TestBrowser.start());
   [near, far] = (await formed) as [AgentProcess, AgentProcess];
-  shop = await new MusterCommand(near).databases("create", "shop", "--replicas", "2");
+  shop = await new MusterCommand(near).databases("create", "shop", "--replicas", "2", "--durability", "fast");
   if (shop.nodes[0]?.host === near.name) [near, far] = [far, near];
 });
 afterAll(() => stack.disposeAsync());

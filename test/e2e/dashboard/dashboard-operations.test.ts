@@ -69,7 +69,7 @@ describe.skipIf(CHROMIUM === null)("in the dashboard", () => {
     await Promise.all(agents.map((one) => one.start()));
     await formCluster(agents);
     cli = new MusterCommand(agent);
-    await cli.databases("create", "shop", "--replicas", "3");
+    await cli.databases("create", "shop", "--replicas", "3", "--durability", "fast");
     browser = stack.use(await TestBrowser.start());
     page = await browser.open(agent.url);
     await logIn(page, ADMIN);

@@ -49,7 +49,7 @@ beforeAll(async () => {
   [one, two, three] = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
-  await runScript("muster databases create shop --memory 16M");
+  await runScript("muster databases create shop --memory 16M --durability fast");
   await runScript(`muster instances create web1 --image web --on ${one.name}`);
   await untilReplicating();
   const { replicaset, password, nodes } = await shop();
