@@ -68,7 +68,7 @@ test("the example applies, changes, exports, and rebuilds another cluster", asyn
   expect((await one.get("/clustering/v1/profiles")).json.profiles, "the former profile is gone").toHaveLength(
     1,
   );
-  await save("part.yaml", "databases: { shop: { replicas: 2, memory: 300M } }");
+  await save("part.yaml", "databases: { shop: { replicas: 2, memory: 300M, durability: fast } }");
   expect(await run("muster apply -f part.yaml --force")).toMatch(
     /memory: 256M -> 300M[^]*allkeys-lru -> \(removed\)/,
   );
