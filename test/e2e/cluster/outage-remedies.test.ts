@@ -260,7 +260,9 @@ async function repairCorruptReplica(broken: AgentProcess): Promise<void> {
   await vi.waitFor(async () => expect(await runOrFail("muster status")).toContain("databases resync"), LONG);
   await applyRemedy(
     "database_down",
-    new RegExp(`Replica of shop on ${broken.name} is down: .*exited.* \\(a data file is corrupt\\)`),
+    new RegExp(
+      `Replica of shop on ${broken.name} is down: .*exited.* \\(a data file is from a newer engine version\\)`,
+    ),
   );
   await untilReplicating();
 }
