@@ -19,6 +19,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
   "replicasets cfg": "@ timeout=9",
   "databases backup": "@",
   "databases export": "@ FILE",
+  "databases psql": "@",
   "databases restore": "@",
   "databases cutover": "@",
   "databases show": "@",

@@ -258,6 +258,8 @@ const NON_REGISTRY_ROUTES = [
   "/muster/v1/backup",
   "/muster/v1/dashboard",
   "/muster/v1/dashboard/:file",
+  "/muster/v1/databases/sets/:set/console",
+  "/muster/v1/databases/sets/:set/queries",
   "/muster/v1/doctor",
   "/muster/v1/hosts/:name/reboot-check",
   "/muster/v1/outdated",
