@@ -15,8 +15,12 @@ const RETRY_MS = 10;
 const SETTLE_MS = 2000;
 
 const FAULTS = {
-  "its process": ({ dir }: AgentProcess, { name }: SafeDatabase) =>
-    killProcessIn(join(dir, "databases", name)),
+  async "its processes"({ dir }: AgentProcess, { name }: SafeDatabase) {
+    // PostgreSQL's server is in another process group than its guard.
+    const directory = join(dir, "databases", name);
+    await killProcessesUnder(directory);
+    await killProcessIn(directory);
+  },
   async "its host"(host: AgentProcess) {
     await Promise.all([host.stop("SIGKILL"), killProcessesUnder(host.dir)]);
   },
