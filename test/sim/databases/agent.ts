@@ -45,6 +45,8 @@ export class Agent extends AgentProcess {
   readonly #reported = new Map<string, Testimony>();
   /** The same, at the time of its last election. */
   testimonies: readonly Testimony[] = [];
+  /** When the database last reported that it has diverged. */
+  divergedMs = -Infinity;
 
   constructor(machine: Machine, cluster: Cluster, state: RegistryState) {
     super(machine);
@@ -90,7 +92,9 @@ export class Agent extends AgentProcess {
   }
 
   async statuses(): Promise<EngineStatus[]> {
-    return this.database === null ? [] : [await this.database.status()];
+    const statuses = this.database === null ? [] : [await this.database.status()];
+    if (statuses[0]?.report?.diverged === true) this.divergedMs = this.cluster.world.nowMs;
+    return statuses;
   }
 
   async startDatabase(engine: EngineKind): Promise<void> {

@@ -25,6 +25,10 @@ const RARE_SEEDS = [
   10_088, // A Redis primary has replicated a write that its full disk refused.
   11_928, // Replicas that have lost their positions must wait for the former primary to load.
   16_577, // A restarted Tarantool has replicated since, while another with more data is still loading.
+  1_022_160, // A diverged Redis still has its data at the next election, because it waits for its turn to resync.
+  1_037_980, // A stalled watchdog and guard are killed after the lease has ended.
+  3_012_404, // The sound replicas of a fast PostgreSQL have diverged from the damaged one.
+  3_019_053, // The replica with the most data cannot report, because its guard has stalled.
   3_002_889, // A fast PostgreSQL catches up from a damaged one.
   2_008_905, // An agent with an outdated registry starts beside a PostgreSQL whose lease has lapsed.
 ];

@@ -5,6 +5,7 @@ import type { Agent } from "./agent.ts";
 import type { Cluster } from "./cluster.ts";
 import type { EngineProcess, Write } from "./models/engine-model.ts";
 import { WORK_DIR, type Machine } from "./models/machine.ts";
+import { PostgresGuard } from "./models/postgres-guard.ts";
 import { AOF_NAME, DUMP_NAME } from "./models/redis-persistence.ts";
 
 /** An election must consider a replica that has been running and reachable for this long. */
@@ -27,6 +28,10 @@ export interface Testimony {
   readonly askedMs: number;
 }
 
+function isDamaged(engine: EngineProcess): boolean {
+  return engine instanceof PostgresGuard && engine.directory?.isDamaged === true;
+}
+
 /**
  * Checks what the manual promises, from the true state of the databases:
  *
@@ -35,7 +40,7 @@ export interface Testimony {
  * - A primary with a newer data format leaves the other replicas their data.
  * - `safe` loses no acknowledged write.
  * - `fast` loses none in a switchover, and in a failover none that an eligible replica has which is available or has reported.
- *   A replica whose port is blocked, or was a moment ago, is not eligible.
+ *   A replica whose port is blocked, or was a moment ago, is not eligible. Nor is one that waits for its resync.
  */
 export class Oracle {
   readonly violations: string[] = [];
@@ -210,9 +215,15 @@ export class Oracle {
     const witnesses = [...available.filter((one) => !isFinal(one)), ...reported].filter(
       ({ machine }) =>
         (machine.name === record.former || record.synced?.includes(machine.name) === true) &&
+        (this.#cluster.agents.get(machine)?.divergedMs ?? -Infinity) < sinceMs &&
         (this.#blockedMs.get(machine) ?? -Infinity) < this.#vacantSinceMs - BLOCKED_MS,
     );
-    const held = new Set(witnesses.flatMap((witness) => this.#provableWritesOf(witness)));
+    // A damaged replica is not elected, and can pass its writes on only to one that has not diverged from it.
+    const last = elected?.data.at(-1);
+    const usable = witnesses.filter(
+      ({ engine, data }) => !isDamaged(engine) || last === undefined || data.includes(last),
+    );
+    const held = new Set(usable.flatMap((witness) => this.#provableWritesOf(witness)));
     for (const write of this.acknowledged.keys()) if (!held.has(write)) this.#excused.add(write);
     const ends = witnesses.map(({ machine, data }) => `${machine.name}=${data.at(-1)?.key}`);
     this.#cluster.world.record(`last writes that must be kept: ${ends.join(" ")}`);
@@ -231,7 +242,10 @@ export class Oracle {
   #isAvailable(machine: Machine): boolean {
     const { agents, delayChance } = this.#cluster;
     const agent = agents.get(machine) ?? null;
-    const isHealthy = machine.engine?.life.frozen === false && !machine.disk.isFull && delayChance === 0;
+    const { engine, disk } = machine;
+    // A PostgreSQL reports its position through its guard.
+    const isMute = engine instanceof PostgresGuard && engine.guard.frozen;
+    const isHealthy = engine?.life.frozen === false && !isMute && !disk.isFull && delayChance === 0;
     return isHealthy && this.#cluster.hasQuorum(agent) && agent.database !== null;
   }
 

@@ -43,6 +43,8 @@ export class RedisProcess implements EngineProcess {
   /** Whether `CLIENT PAUSE WRITE` is in effect. The model's clients give up instead of waiting. */
   #isPaused = false;
   #leaseEndsMs = Infinity;
+  /** The end of a lease that passed during a stall. If the stalled processes are killed, their successors enforce it. */
+  #missedEndMs: number | null = null;
   #isGuardKilled = false;
   /** Whether the kernel has stopped the process because its guard died. */
   #isStopped = false;
@@ -82,7 +84,8 @@ export class RedisProcess implements EngineProcess {
   }
 
   get hasOutlivedLease(): boolean {
-    return this.#isEnforcerStalled && this.machine.uptimeMs() >= this.#leaseEndsMs;
+    const isUnenforced = this.#isEnforcerStalled || this.#missedEndMs === this.#leaseEndsMs;
+    return isUnenforced && this.machine.uptimeMs() >= this.#leaseEndsMs;
   }
 
   option(name: string): string {
@@ -171,6 +174,7 @@ export class RedisProcess implements EngineProcess {
   /** The watchdog's fence is queued in a stalled Redis, which acknowledges nothing before it takes effect. */
   enforceLease(): void {
     if (this.#isStopped || (this.machine.isWatchdogDown && !this.#hasGuard)) return;
+    if (this.hasOutlivedLease) this.#missedEndMs = this.#leaseEndsMs;
     if (this.#isEnforcerStalled) return;
     const nowMs = this.machine.uptimeMs();
     if (nowMs >= this.#leaseEndsMs) {
