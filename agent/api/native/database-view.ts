@@ -1,8 +1,7 @@
 import type { Principal, Queries } from "#agent/api/ports.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { failoverGapOf, whyNotWritable } from "#shared/databases/availability.ts";
+import { failoverGapOf, whyNotWritable, writeQuorumOf } from "#shared/databases/availability.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
-import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
 import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.ts";
 import { backupIntervalOfSet } from "#shared/issues/stored-data.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
@@ -127,7 +126,7 @@ export async function databaseView(
     ...(traitsOf(engine)?.hasStorageFields === true && storageView(first?.cfg ?? {})),
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
-      durability === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
+      (writeQuorumOf(registry, set) ?? 1) > 1 && !hasOwnTls
         ? 0
         : lags.length === 0
           ? null

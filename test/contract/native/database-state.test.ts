@@ -51,6 +51,14 @@ test("a safe primary without its second replica is shown as refusing writes", as
   expect(text).toMatch(/^b .* primary, refusing writes .*\na .* unknown, last seen 78 s ago /m);
 });
 
+test.each([
+  [1, "all writes since the last backup"],
+  [3, "nothing"],
+])("what a safe database with %i replicas has at risk is %s", async (replicas, risk) => {
+  changeDatabase(api, { promise: "safe", replicas });
+  expect((await show()).text).toMatch(new RegExp(`^at risk +${risk}`, "m"));
+});
+
 test("without quorum, the primary on a silent host is unknown", async () => {
   vi.spyOn(api.registry, "status").mockReturnValue({ ...api.registry.status(), quorum: false });
   report("a", {});
