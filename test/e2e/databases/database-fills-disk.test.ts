@@ -1,6 +1,5 @@
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { mkdir } from "node:fs/promises";
 
 import { Client } from "pg";
 import { createClient } from "redis";
@@ -11,17 +10,15 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
 import { TarantoolProcess } from "#test/integration/engines/tarantool-fixture.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
-import {
-  formCluster,
-  killProcessesUnder,
-  TestFleet,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { mountAgentDisk } from "#test/support/fleet/agent-disk.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 
 // A runaway database on three hosts with small disks, beside a Redis that is not to blame.
 
 const MIB = 2 ** 20;
+/** A share of these disks is a hundredth of a real one. Larger entries would use it up between two looks of the agent. */
+const ENTRY_BYTES = MIB / 32;
 const LONG = { timeout: 90_000, interval: 250 };
 
 async function startHosts(stack: AsyncDisposableStack, disksMib: readonly number[]) {
@@ -29,13 +26,7 @@ async function startHosts(stack: AsyncDisposableStack, disksMib: readonly number
   const agents: AgentProcess[] = [];
   for (const mib of disksMib) {
     const agent = await fleet.add();
-    await mkdir(agent.dir);
-    execFileSync("mount", ["-t", "tmpfs", "-o", `size=${mib}m,mode=700`, "tmpfs", agent.dir]);
-    stack.defer(async () => {
-      await agent.stop("SIGKILL");
-      await killProcessesUnder(agent.dir);
-      execFileSync("umount", ["--lazy", agent.dir]);
-    });
+    await mountAgentDisk(stack, agent, mib);
     agents.push(agent);
   }
   await Promise.all(agents.map((agent) => agent.start()));
@@ -139,7 +130,7 @@ describe.runIf(process.getuid?.() === 0)("a database that fills its disks", { ti
     const shop = await hosts.create("shop", "--engine", "redis", "--memory", "512M");
     const run = (...command: string[]) => hosts.redis(shop, ...command);
     const keys = (
-      await writeUntil(/NOPERM/, (n) => run("SET", `${n}`, randomBytes(MIB / 4).toString("base64")))
+      await writeUntil(/NOPERM/, (n) => run("SET", `${n}`, randomBytes(ENTRY_BYTES).toString("base64")))
     ).map(String);
     await hosts.untilIssue("database_full", "shop refuses writes");
     await hosts.expectOthersUnharmed();
@@ -158,7 +149,8 @@ describe.runIf(process.getuid?.() === 0)("a database that fills its disks", { ti
     const run = (lua: string, ...args: unknown[]) =>
       client.evalAt(hosts.addressOf(shop), login, lua, ...args);
     await run("box.schema.space.create('junk'):create_index('primary')");
-    const write = (n: number) => run("box.space.junk:replace({..., require('digest').urandom(300000)})", n);
+    const write = (n: number) =>
+      run(`box.space.junk:replace({..., require('digest').urandom(${ENTRY_BYTES})})`, n);
     const keys = await writeUntil(/only deletes/, write);
     await hosts.untilIssue("database_full", "shop refuses writes");
     await hosts.expectOthersUnharmed();
@@ -172,8 +164,11 @@ describe.runIf(process.getuid?.() === 0)("a database that fills its disks", { ti
     const hosts = await startHosts(stack, [600, 600, 120]);
     const small = hosts.agents[2] as AgentProcess;
     const shop = await hosts.create("shop", "--engine", "redis", "--memory", "512M");
-    for (let n = 0; n < 600; n += 1)
-      await vi.waitFor(() => hosts.redis(shop, "SET", `${n}`, randomBytes(MIB / 4).toString("base64")), LONG);
+    for (let n = 0; n < (150 * MIB) / ENTRY_BYTES; n += 1)
+      await vi.waitFor(
+        () => hosts.redis(shop, "SET", `${n}`, randomBytes(ENTRY_BYTES).toString("base64")),
+        LONG,
+      );
     await hosts.untilIssue("database_down", `shop on ${small.name} is down: muster has stopped it`);
     await hosts.expectOthersUnharmed();
     execFileSync("mount", ["-o", "remount,size=1g", small.dir]);

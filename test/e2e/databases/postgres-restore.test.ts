@@ -15,16 +15,18 @@ import {
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
+import { mountAgentDisk } from "#test/support/fleet/agent-disk.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 
+const SEGMENT_MIB = 16;
 const LONG = { timeout: 180_000, interval: 500 };
 const HAS_TOOLS = ["age", "pgbackrest"].every((name) => spawnSync(name, ["--version"]).error === undefined);
 
 const newKey = (): string => spawnSync("age-keygen", { encoding: "utf8" }).stdout;
 
 /** Starts a cluster of one host with the database `shop`, whose first backup is in a bucket. */
-async function startShop(stack: AsyncDisposableStack) {
+async function startShop(stack: AsyncDisposableStack, diskMib?: number) {
   const fleet = stack.use(await TestFleet.create());
   const { root } = fleet;
   const [directory, key, s3Key] = [join(root, "bucket"), join(root, "backup.key"), join(root, "s3.key")];
@@ -36,7 +38,10 @@ async function startShop(stack: AsyncDisposableStack) {
   const bucket = {
     run: () =>
       (server = new S3rver({ address: "127.0.0.1", port, silent: true, directory, configureBuckets })).run(),
-    close: async () => server?.close(),
+    close: async () => {
+      await server?.close();
+      server = null;
+    },
   };
   await bucket.run();
   stack.defer(bucket.close);
@@ -48,6 +53,7 @@ async function startShop(stack: AsyncDisposableStack) {
       MUSTER_DATABASE_BACKUP_S3_KEY_FILE: s3Key,
       MUSTER_DATABASE_BACKUP_ENCRYPTION_KEY_FILE: key,
     });
+    if (diskMib !== undefined) await mountAgentDisk(stack, host, diskMib);
     await host.start();
     return host;
   };
@@ -77,6 +83,19 @@ function clientOf(host: AgentProcess) {
     read: async (name?: string): Promise<string | null> => {
       await using session = await connect(name);
       return await session.read("key");
+    },
+    /** Writes 100 MB of WAL in each round, and keeps no data. */
+    writeWal: async (rounds: number): Promise<void> => {
+      await using session = await connect();
+      await session.client.query(
+        "CREATE TABLE filler (text text); ALTER TABLE filler ALTER text SET STORAGE EXTERNAL",
+      );
+      const fill = {
+        text: "TRUNCATE filler; INSERT INTO filler VALUES (repeat('x', 100000000))",
+        query_timeout: LONG.timeout,
+      };
+      for (let round = 0; round < rounds; round += 1) await session.client.query(fill);
+      await session.client.query("DROP TABLE filler");
     },
     /** Returns a time between this write and the next. */
     write: async (value: string, name?: string): Promise<string> => {
@@ -174,29 +193,42 @@ test.runIf(HAS_TOOLS)(
 );
 
 test.runIf(HAS_TOOLS)(
-  "an unreachable bucket is an issue, then a gap, and its return brings a new backup",
+  "an unreachable bucket is an issue, and its return completes the archive from the WAL that was held",
   async () => {
     await using stack = new AsyncDisposableStack();
-    const { run, read, write, connect, spans, bucket, host } = await startShop(stack);
+    const { run, read, write, writeWal, spans, bucket } = await startShop(stack);
     await bucket.close();
     await write("unarchived");
     await expect
       .poll(() => run("muster status"), LONG)
       .toMatch(/its writes since \S+ are not archived: .*ECONNREFUSED/);
 
-    await using session = await connect();
-    await session.client.query(
-      "CREATE TABLE filler (text text); ALTER TABLE filler ALTER text SET STORAGE EXTERNAL",
-    );
-    const fill = {
-      text: "TRUNCATE filler; INSERT INTO filler VALUES (repeat('x', 100000000))",
-      query_timeout: LONG.timeout,
-    };
-    for (let round = 0; round < 6; round += 1) await session.client.query(fill);
-    await session.client.query("DROP TABLE filler");
+    await writeWal(6);
+    const inOutage = await write("in the outage");
+    const lastMs = Date.parse(await write("last"));
+
+    await bucket.run();
+    await expect.poll(async () => (await spans())[0]?.until_ms, LONG).toBeGreaterThan(lastMs);
+    expect(await spans()).toHaveLength(1);
+    await expect.poll(() => run("muster status"), LONG).not.toContain("Backup of database");
+    await run(`muster databases restore shop --at ${inOutage} --force`);
+    expect(await read()).toBe("in the outage");
+  },
+  900_000,
+);
+
+// Mounting needs root.
+test.runIf(HAS_TOOLS && process.getuid?.() === 0)(
+  "WAL that outgrows its part of the disk leaves a gap, and the bucket's return brings a new backup",
+  async () => {
+    await using stack = new AsyncDisposableStack();
+    const diskMib = 2400;
+    const { run, read, write, writeWal, spans, bucket, host } = await startShop(stack, diskMib);
+    await bucket.close();
+    await writeWal(14);
     await expect.poll(() => run("muster status"), LONG).toContain("its archive has a gap from");
     const segments = async () => (await readdir(join(host.dir, "databases/shop/data/pg_wal"))).length;
-    await expect.poll(segments, LONG).toBeLessThan(25);
+    await expect.poll(segments, LONG).toBeLessThan(diskMib / 2 / SEGMENT_MIB);
     const inGap = await write("in the gap");
 
     await bucket.run();
