@@ -122,6 +122,7 @@ export const WALLS: Walls = {
   "agent/telemetry/log": [...PART, "pino", "pino-pretty"],
   "agent/telemetry/metrics": [...PART, "prom-client"],
   "agent/host/systemd": PART,
+  "agent/host/clients": [...PART, SUPERVISION],
   "agent/host/firewall": [...PART, ...TYPEBOX, SUPERVISION],
   // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],

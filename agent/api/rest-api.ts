@@ -18,6 +18,7 @@ import { pathOf } from "#agent/api/http/request-log.ts";
 import { urlOf, type SharedServerDeps } from "#agent/api/http/server.ts";
 import type { NativeDeps } from "#agent/api/native/native-deps.ts";
 import type { FileUsers, LoginThrottle, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
+import type { LocalClients } from "#agent/ports/local-clients.ts";
 import { LARGE_BODIES_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
@@ -28,6 +29,7 @@ export interface RestApiDeps extends NativeDeps {
   readonly passwords: Passwords;
   readonly tokens: Pick<TokenSecrets, "matches">;
   readonly loginThrottle: LoginThrottle;
+  readonly localClients: LocalClients;
   /** Ganeti API users from this host's configuration, if any. */
   readonly ganetiUsers?: FileUsers;
 }
@@ -139,7 +141,7 @@ export class RestApi {
 }
 
 function createAccessControl(deps: RestApiDeps, options: RestApiOptions): AccessControl {
-  const { queries, registry, clock, passwords, loginThrottle } = deps;
+  const { queries, registry, clock, passwords, loginThrottle, localClients } = deps;
   const catchUp = async (): Promise<void> => {
     await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => undefined);
   };
@@ -166,5 +168,8 @@ function createAccessControl(deps: RestApiDeps, options: RestApiOptions): Access
   });
   const fileUsers = deps.ganetiUsers === undefined ? {} : { ganeti: deps.ganetiUsers };
   const sessions = new Sessions({ clock, verifier }, { agent: queries.agent.peer });
-  return new AccessControl({ queries, registry, verifier, tokens, sessions, fileUsers }, options);
+  return new AccessControl(
+    { queries, registry, verifier, tokens, sessions, localClients, fileUsers },
+    options,
+  );
 }

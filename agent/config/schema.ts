@@ -275,7 +275,7 @@ const TABLE = {
     "networks (CIDR) from which remote clients may bootstrap this host (make it create or join a cluster)",
   ),
   "bootstrap.callers": choice(
-    "who may bootstrap this host (make it create or join a cluster); local: clients on this host or in bootstrap.allow_from; socket: only clients of the agent's unix socket",
+    "who may bootstrap this host (make it create or join a cluster); local: root, the agent's user and the group muster on this host, and remote clients in bootstrap.allow_from; socket: only clients of the agent's unix socket",
     ["local", "socket"],
     "local",
   ),

@@ -14,6 +14,7 @@ import type { Departure } from "#agent/cluster/bootstrap/leaving/member-departur
 import type { Config } from "#agent/config/config.ts";
 import { socketDirectory } from "#agent/config/socket-directory.ts";
 import { createCredentials, type Credentials } from "#agent/credentials/wiring.ts";
+import { localClients } from "#agent/host/clients/local-clients.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
 import { buildBootstrap, buildDeparture } from "./member.ts";
@@ -250,6 +251,7 @@ function buildServer(
       passwords,
       tokens,
       loginThrottle,
+      localClients: localClients(),
       ganetiUsers,
       clock,
       log: part("api"),

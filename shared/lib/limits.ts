@@ -57,6 +57,8 @@ export const SNAPSHOT_LOG_BYTES = 4 * 1024 * 1024;
 export const LOG_TAIL_ENTRIES = 4096;
 
 export const MEMBERS_MAX = 1024;
+/** Applies when a user's password is set, not at a login. */
+export const NEW_PASSWORD_CHARS_MIN = 8;
 export const PASSWORD_CHARS_MAX = 1024;
 export const HOST_ADDRESSES_MAX = 256;
 /** Maximum encoded size of one host's facts. */

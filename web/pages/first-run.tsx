@@ -77,7 +77,7 @@ export function FirstRun() {
       ) : (
         <>
           <p class="note warn">{capitalize(refusal)}.</p>
-          <p>Create a cluster on the host itself, then reload this page:</p>
+          <p>You can also create a cluster in a terminal on the host, then reload this page and log in:</p>
           <CopyableText text="sudo muster up" what="the command" />
         </>
       )}

@@ -10,6 +10,7 @@ import { disconnectSignal } from "./client-disconnect.ts";
 import type { ValidToken, Principal, Queries, Target } from "#agent/api/ports.ts";
 import { isCrossSite } from "./browser-requests.ts";
 import type { Credentials, FileUsers } from "#agent/ports/credentials.ts";
+import type { LocalClients } from "#agent/ports/local-clients.ts";
 import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
@@ -148,6 +149,7 @@ export class AccessControl {
       readonly verifier: PasswordVerifier;
       readonly tokens: LoginTokens;
       readonly sessions: Sessions;
+      readonly localClients: LocalClients;
       /** Additional users from host-local files, each valid for one API only. */
       readonly fileUsers?: Readonly<Partial<Record<Dialect, FileUsers>>>;
     },
@@ -163,7 +165,7 @@ export class AccessControl {
     this.#tokens = deps.tokens;
     this.sessions = deps.sessions;
     this.#bootstrapAccess = new BootstrapAccess(
-      { ownNames: () => ownHostNames(deps.queries) },
+      { ownNames: () => ownHostNames(deps.queries), localClients: deps.localClients },
       { allowFrom: options.bootstrapAllowFrom, socketOnly: options.bootstrapSocketOnly ?? false },
     );
     this.#options = options;
@@ -177,7 +179,7 @@ export class AccessControl {
 
   /**
    * Authenticates and authorizes a request, and sets `request.principal`. Throws or rejects with an `AppError`.
-   * Synchronous unless a password must be hashed, or the registry must catch up.
+   * Synchronous unless a password must be hashed, a bootstrap's caller identified, or the registry must catch up.
    */
   admit(request: FastifyRequest, gate: Gate): void | Promise<void> {
     const inCluster = isMember(this.#queries.bootstrap.state);
@@ -260,17 +262,18 @@ export class AccessControl {
     this.reauthorize(request);
   }
 
-  #identify(request: FastifyRequest, gate: Gate, inCluster: boolean): Principal | null | Promise<Principal> {
+  #identify(
+    request: FastifyRequest,
+    gate: Gate,
+    inCluster: boolean,
+  ): Principal | null | Promise<Principal | null> {
     const caller = callerOf(request);
     if (caller.kind === "unix") return LOCAL_ADMIN;
     if (gate.callers === "socket") {
       const why = "this request is accepted only on the agent's unix socket";
       throw new AppError("forbidden", { needs: "open the unix socket" }, why);
     }
-    if (gate.callers === "bootstrap" && !inCluster) {
-      this.#bootstrapAccess.requireAllowed(caller, request.headers);
-      return null;
-    }
+    if (gate.callers === "bootstrap" && !inCluster) return this.#admitToBootstrap(request, gate);
     if (gate.auth === "open" || (gate.auth === "once_member" && !inCluster)) return null;
     if (!inCluster) {
       if (isLocal(caller)) return LOCAL_VIEWER;
@@ -288,6 +291,12 @@ export class AccessControl {
     )
       return null;
     return this.#login(request, sourceOf(caller));
+  }
+
+  async #admitToBootstrap(request: FastifyRequest, gate: Gate): Promise<Principal | null> {
+    await this.#bootstrapAccess.requireAllowed(request);
+    // The host may have joined a cluster during the check.
+    return isMember(this.#queries.bootstrap.state) ? this.#identify(request, gate, true) : null;
   }
 
   #login(request: FastifyRequest, source: string): Principal | Promise<Principal> {

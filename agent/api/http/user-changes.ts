@@ -1,7 +1,7 @@
 import type { FastifyRequest } from "fastify";
 
 import type { ApiDeps, Queries, Target, WriteContext } from "#agent/api/ports.ts";
-import { passwordRule, userNameRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
+import { newPasswordRule, userNameRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import type { User as UserView } from "#shared/contract/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
@@ -95,8 +95,9 @@ function contextOf(request: FastifyRequest, name: string, password?: string): Wr
   throw new AppError("bad_request", { field: "Idempotency-Key", rule });
 }
 
-function verifierOf({ commands, queries }: Deps, password: string, context: WriteContext) {
-  check("password", passwordRule(password, queries.registry.cluster?.passwordMinLength));
+/** Checks and hashes a new password. */
+export function verifierOf({ commands, queries }: Deps, password: string, context: WriteContext) {
+  check("password", newPasswordRule(password, queries.registry.cluster?.passwordMinLength));
   return commands.verifierOf(password, context);
 }
 

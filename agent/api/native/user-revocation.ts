@@ -2,7 +2,7 @@ import type { FastifyContextConfig } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { passwordRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
+import { verifierOf } from "#agent/api/http/user-changes.ts";
 import type { UserArtifact } from "#shared/contract/user-revocation.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
@@ -53,12 +53,10 @@ export const revocationRoutes = defineRoutes("Access", (route, { commands, queri
       const { since_ms: since, password } = request.body;
       const { name, activity } = findActivity(request.params.name, epochMs(since));
       const { key: _key, ...context } = writeContext(request);
-      const rule =
+      const fresh =
         password === undefined
-          ? null
-          : passwordRule(password, queries.registry.cluster?.passwordMinLength ?? 1);
-      if (rule !== null) throw new AppError("bad_request", { field: "password", rule });
-      const fresh = password === undefined ? {} : { verifier: await commands.verifierOf(password, context) };
+          ? {}
+          : { verifier: await verifierOf({ commands, queries }, password, context) };
       await commands.submit({ type: "user.revoke", name, since, ...fresh }, context);
       // The revocation was authorized but may have ended the caller's login, so cancel jobs without rechecking.
       const { name: by, role } = context.by;

@@ -54,7 +54,7 @@ export function accessOf({ auth, callers, before, needs, confirmsLogin }: Gate):
   const who = {
     socket: "callers on the unix socket only",
     bootstrap:
-      "callers on this host or in `bootstrap.allow_from` until the host is in a cluster, then to administrators",
+      "this host's root, the agent's user, the group `muster` and callers in `bootstrap.allow_from` until the host is in a cluster, then to administrators",
     any: AUDIENCES[auth],
   }[callers ?? "any"];
   const when = needs === "quorum" || confirmsLogin ? " Requires quorum." : "";

@@ -21,6 +21,12 @@ export interface Listener extends Socket {
 
 type PortListener = Listener & { readonly port: number };
 
+interface Endpoint {
+  readonly address: string;
+  readonly port: number;
+}
+
+const TCP_TABLES = ["/proc/net/tcp", "/proc/net/tcp6"];
 const LISTENING = "0A";
 /** The SO_ACCEPTCON flag, which marks a listening socket in `/proc/net/unix`. */
 const ACCEPTS = "00010000";
@@ -32,7 +38,7 @@ export async function listenersOn(port: number): Promise<readonly Listener[]> {
 }
 
 export async function allListeners(): Promise<readonly PortListener[]> {
-  return (await Promise.all(["/proc/net/tcp", "/proc/net/tcp6"].map(listenersIn))).flat();
+  return (await Promise.all(TCP_TABLES.map(listenersIn))).flat();
 }
 
 /** Returns the listener that receives connections to `address` (the most specific match), or null. */
@@ -87,30 +93,50 @@ export async function holderOf(
   return null;
 }
 
-/** Parses `/proc/net/tcp` (proc(5)), which lists listeners after the header and before all connections. */
+/** Returns this host's TCP sockets that are bound to `from` and connected to `to`. `uid` is null for a closed one. */
+export async function socketsBetween(
+  from: Endpoint,
+  to: Endpoint,
+): Promise<readonly { readonly uid: number | null }[]> {
+  const found = [];
+  for (const path of TCP_TABLES)
+    for await (const { local, remote, uid, inode } of rowsOf(path))
+      // A socket that no process holds any more has no inode, and may be listed as root's.
+      if (isAt(local, from) && isAt(remote, to)) found.push({ uid: inode === "0" ? null : uid });
+  return found;
+}
+
+function isAt(hex: string, { address, port }: Endpoint): boolean {
+  return portOf(hex) === port && addressOf(hex) === normalizeAddress(address.split("%")[0] ?? "");
+}
+
+/** The kernel lists listeners before all connections. */
 async function listenersIn(path: string): Promise<readonly PortListener[]> {
-  await using file = await open(path).catch(() => null); // A host may have no IPv6.
-  if (file === null) return [];
   const found: PortListener[] = [];
-  let isHeader = true;
-  for await (const line of file.readLines()) {
-    const [, local = "", , state, , , , uid, , inode = ""] = line.trim().split(/\s+/);
-    if (!isHeader && state !== LISTENING) break;
-    const [address = "", at = ""] = local.split(":");
-    if (!isHeader)
-      found.push({
-        address: parseHexAddress(address),
-        port: Number.parseInt(at, 16),
-        uid: Number(uid),
-        inode,
-      });
-    isHeader = false;
+  for await (const { local, state, uid, inode } of rowsOf(path)) {
+    if (state !== LISTENING) break;
+    found.push({ address: addressOf(local), port: portOf(local), uid, inode });
   }
   return found;
 }
 
+/** Parses `/proc/net/tcp` (proc(5)). `local` and `remote` are an address and a port in hex, separated by a colon. */
+async function* rowsOf(path: string) {
+  await using file = await open(path).catch(() => null); // A host may have no IPv6.
+  if (file === null) return;
+  for await (const line of file.readLines()) {
+    const [slot, local = "", remote = "", state, , , , uid, , inode = ""] = line.trim().split(/\s+/);
+    if (slot !== "sl") yield { local, remote, state, uid: Number(uid), inode };
+  }
+}
+
+function portOf(endpoint: string): number {
+  return Number.parseInt(endpoint.slice(endpoint.indexOf(":") + 1), 16);
+}
+
 /** Decodes an IP address from `/proc/net/tcp`, written as 32-bit hex words in host byte order. */
-function parseHexAddress(hex: string): string {
+function addressOf(endpoint: string): string {
+  const hex = endpoint.slice(0, endpoint.indexOf(":"));
   const words = Array.from({ length: hex.length / 8 }, (_, at) =>
     Buffer.from(hex.slice(8 * at, 8 * at + 8), "hex"),
   );

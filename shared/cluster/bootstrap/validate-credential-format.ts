@@ -2,7 +2,7 @@ import type { BootstrapRequest } from "./request-types.ts";
 import type { BootstrapAction } from "./state-machine.ts";
 import type { Rule } from "./validation-rule-type.ts";
 import { CERTIFICATE_CHARS_MAX, USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
-import { PASSWORD_CHARS_MAX, TOKEN_CHARS_MAX } from "#shared/lib/limits.ts";
+import { NEW_PASSWORD_CHARS_MIN, PASSWORD_CHARS_MAX, TOKEN_CHARS_MAX } from "#shared/lib/limits.ts";
 
 /** Basic authentication cannot carry a colon or a control character in a name (RFC 7617, section 2). */
 const NOT_IN_USER_NAMES = /[&<>":\p{Cc}]/u;
@@ -29,6 +29,7 @@ export function rulesOfCredentials(action: BootstrapAction, request: BootstrapRe
     action === "create_cluster" ||
     (joins && !byToken && !byCertificate) ||
     (action === "recover_cluster" && nodes.length > 0);
+  const passwordFault = action === "create_cluster" ? newPasswordRule(password) : passwordRule(password);
   return [
     [
       !joins && byToken,
@@ -48,7 +49,7 @@ export function rulesOfCredentials(action: BootstrapAction, request: BootstrapRe
       "cannot be combined with username and password",
     ],
     [needed && userNameRule(username) !== null, "credentials.username", USERNAME_RULE],
-    [needed && passwordRule(password) !== null, "credentials.password", PASSWORD_RULE],
+    [needed && passwordFault !== null, "credentials.password", passwordFault ?? ""],
     [
       byToken && (token ?? "").length > TOKEN_CHARS_MAX,
       "credentials.token",
@@ -92,9 +93,20 @@ export function userNameRule(name: string): string | null {
   return isValid ? null : USERNAME_RULE;
 }
 
-/** Returns the validation error for a password, or null if it is valid. `minLength` is the cluster's minimum. */
-export function passwordRule(password: string, minLength = 1): string | null {
-  if (minLength > 1 && password.length < minLength) return `must have at least ${minLength} characters`;
+/** Returns the least length of new passwords. The cluster's `password_min_length` can only raise it. */
+export function passwordMinLengthOf(configured = NEW_PASSWORD_CHARS_MIN): number {
+  return Math.max(configured, NEW_PASSWORD_CHARS_MIN);
+}
+
+/** Returns the validation error for a password that is being set, or null if it is valid. */
+export function newPasswordRule(password: string, configuredMinLength?: number): string | null {
+  const minLength = passwordMinLengthOf(configuredMinLength);
+  // Count the code points of the form that is hashed.
+  const isShort = Array.from(password.normalize("NFC")).length < minLength;
+  return isShort ? `must have at least ${minLength} characters` : passwordRule(password);
+}
+
+function passwordRule(password: string): string | null {
   const isValid = password.length > 0 && password.length <= PASSWORD_CHARS_MAX && !/\p{Cc}/u.test(password);
   return isValid ? null : PASSWORD_RULE;
 }

@@ -1,3 +1,4 @@
+import { passwordMinLengthOf } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
@@ -28,14 +29,14 @@ import { exportSettings, planSettings, type ScopedSettings } from "./settings.ts
 type State = Readonly<RegistryState>;
 
 function describeCluster(cluster: Partial<ClusterInfo> | null) {
-  const { settings = SETTINGS_DEFAULT, passwordMinLength = 1, tags = [] } = cluster ?? {};
+  const { settings = SETTINGS_DEFAULT, passwordMinLength, tags = [] } = cluster ?? {};
   return {
     candidate_pool_size: settings.candidatePoolSize,
     failed_after_ms: settings.failedAfterMs,
     repair_policy: settings.repairPolicy,
     automatic_failover: settings.automaticFailover ?? true,
     copy_after_ms: settings.copyAfterMs ?? COPY_AFTER_MS_DEFAULT,
-    password_min_length: passwordMinLength,
+    password_min_length: passwordMinLengthOf(passwordMinLength),
     instance_policy: cluster?.instancePolicy ?? {},
     host_parameters: cluster?.hostParameters ?? {},
     tags,
@@ -52,6 +53,7 @@ export const clusterSection: Section = {
       ...(draft.options.prunes ? describeCluster(null) : before),
       ...given,
     };
+    values.password_min_length = passwordMinLengthOf(values.password_min_length);
     const tags = sortedTags(givenTags);
     const fields = diff(before, { ...values, tags });
     const steps = stepsOf([

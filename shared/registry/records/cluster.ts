@@ -73,7 +73,7 @@ export const ClusterInfo = Type.Object({
   dnsSuffixes: Type.Array(DnsSuffix),
   /** Trusted CAs in PEM; empty disables authentication by certificate. */
   trustedCa: Type.String(),
-  /** Minimum length of new passwords; defaults to 1. */
+  /** Minimum length of new passwords, as configured; `passwordMinLengthOf` returns the one in effect. */
   passwordMinLength: Type.Optional(Count),
   /** The cluster's tags, sorted and unique; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),

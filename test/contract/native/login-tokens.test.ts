@@ -96,7 +96,7 @@ test("expiry or a password change invalidates a token", async () => {
     method: "PUT",
     url: "/v1/users/eve",
     headers: ADMIN,
-    payload: { password: "another" },
+    payload: { password: "another one" },
   });
   expect([await statusOf(long.login), await listed(ADMIN)]).toEqual([401, []]);
 });

@@ -22,12 +22,12 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   cli = await CliRunner.start(api, userCommands);
-  const user = { email: "ann", password: "stolen", role: "admin" };
+  const user = { email: "ann", password: "is stolen", role: "admin" };
   expect((await send("POST", "/v1/users", ADMIN, user)).statusCode).toBe(200);
   since = api.registry.state.at + 1;
-  const thief = basic("ann", "stolen");
+  const thief = basic("ann", "is stolen");
   expect((await send("POST", "/v1/users", thief, { ...user, email: "backdoor" })).statusCode).toBe(200);
-  expect((await send("POST", "/muster/v1/tokens", basic("backdoor", "stolen"))).statusCode).toBe(201);
+  expect((await send("POST", "/muster/v1/tokens", basic("backdoor", "is stolen"))).statusCode).toBe(201);
 });
 afterEach(async () => {
   await cli[Symbol.asyncDispose]();
@@ -47,7 +47,7 @@ test("without --yes, lists what the user created and changes nothing", async () 
     [],
   ]);
   expect(output).toContain("Use --yes to revoke");
-  expect([await statusOf("ann", "stolen"), await statusOf("backdoor", "stolen")]).toEqual([200, 200]);
+  expect([await statusOf("ann", "is stolen"), await statusOf("backdoor", "is stolen")]).toEqual([200, 200]);
 });
 
 test("with --yes, revokes what the user created and resets the password", async () => {
@@ -62,17 +62,17 @@ test("with --yes, revokes what the user created and resets the password", async 
   const output = await users("revoke", "Ann", "--since", day(), "--yes");
   expect(output).toMatch(/revoked:[^]*backdoor[^]*muster remove 'host; reboot' --force/);
   const [, newPassword = ""] = /ann has a new password: (\S+)/.exec(output) ?? [];
-  expect([await statusOf("ann", "stolen"), await statusOf("ann", newPassword)]).toEqual([401, 200]);
-  expect(await statusOf("backdoor", "stolen")).toBe(401);
+  expect([await statusOf("ann", "is stolen"), await statusOf("ann", newPassword)]).toEqual([401, 200]);
+  expect(await statusOf("backdoor", "is stolen")).toBe(401);
   expect(api.registry.state.tokens.size).toBe(0);
   expect(await statusOf("admin", "secret")).toBe(200);
 });
 
 test("revokes what a deleted user left behind", async () => {
   await users("delete", "ann");
-  expect(await statusOf("backdoor", "stolen")).toBe(200);
+  expect(await statusOf("backdoor", "is stolen")).toBe(200);
   expect(await users("revoke", "ann", "--since", day(), "--yes")).toContain("backdoor");
-  expect(await statusOf("backdoor", "stolen")).toBe(401);
+  expect(await statusOf("backdoor", "is stolen")).toBe(401);
 });
 
 test("requires an administrator, a current or former user, and a past time", async () => {

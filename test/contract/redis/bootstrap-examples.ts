@@ -34,5 +34,5 @@ export const JOIN_REQUEST = {
 /** The minimal request body that creates a cluster. */
 export const MINIMAL_REQUEST = {
   cluster: { name: "docker-cluster" },
-  credentials: { username: "admin", password: "redis" },
+  credentials: { username: "admin", password: "redis123" },
 };

@@ -15,7 +15,7 @@ afterEach(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-const USER = { username: "admin@redis.com", password: "redis" };
+const USER = { username: "admin@redis.com", password: "redis123" };
 const LOGIN = basic("admin", "secret");
 const at = { attempt: 1, startedAt: SEED_TIME } as const;
 const ended = { ...at, endedAt: SEED_TIME } as const;

@@ -36,7 +36,7 @@ describe("/v1/cluster", () => {
     cnm_https_port: 9443,
     mtls_trusted_ca: "",
     dns_suffixes: [],
-    password_min_length: 1,
+    password_min_length: 8,
     email_alerts: false,
     incarnation: 1,
   };
@@ -64,23 +64,23 @@ describe("/v1/cluster", () => {
   });
 
   test("password_min_length is stored and enforced for new passwords", async () => {
-    const user = { email: "eve", password: "seven77" };
+    const user = { email: "eve", password: "eight888" };
     const create = () => api.app.inject({ method: "POST", url: "/v1/users", payload: user, headers: ADMIN });
-    const response = await put("/v1/cluster", { password_min_length: 8 });
-    expect([response.statusCode, response.json().password_min_length]).toEqual([200, 8]);
+    const response = await put("/v1/cluster", { password_min_length: 9 });
+    expect([response.statusCode, response.json().password_min_length]).toEqual([200, 9]);
     const refused = await create();
     expect([refused.statusCode, refused.json().error_details]).toMatchObject([
       400,
-      { field: "password", rule: "must have at least 8 characters" },
+      { field: "password", rule: "must have at least 9 characters" },
     ]);
     const changed = await api.app.inject({
       method: "PUT",
       url: "/v1/users/1",
-      payload: { password: "seven77" },
+      payload: { password: "eight888" },
       headers: ADMIN,
     });
     expect(changed.statusCode).toBe(400);
-    expect((await put("/v1/cluster", { password_min_length: 7 })).statusCode).toBe(200);
+    expect((await put("/v1/cluster", { password_min_length: 8 })).statusCode).toBe(200);
     expect((await create()).statusCode).toBe(200);
     expect((await put("/v1/cluster", { password_min_length: 1 })).json()).toEqual(DEFAULT_CLUSTER);
   });

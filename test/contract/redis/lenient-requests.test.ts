@@ -25,7 +25,7 @@ function send(
   return api.app.inject({ method, url, headers: { ...headers }, ...body });
 }
 
-const CREATE = { cluster: { name: "my.cluster" }, credentials: { username: "me", password: "secret" } };
+const CREATE = { cluster: { name: "my.cluster" }, credentials: { username: "me", password: "a secret" } };
 
 describe("before there is a cluster", () => {
   test("treats null and empty strings as unset in every field", async () => {

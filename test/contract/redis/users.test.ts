@@ -241,7 +241,7 @@ describe("/v1/users/password", () => {
     expect([changed.statusCode, changed.body]).toEqual([200, ""]);
     expect((await call("GET", "/v1/users", undefined, login(ALICE))).statusCode).toBe(401);
     const alice = login({ email: ALICE.email, password: "looking-glass" });
-    expect((await call("PUT", url, { new_password: "snark" }, alice)).statusCode).toBe(200);
+    expect((await call("PUT", url, { new_password: "the snark" }, alice)).statusCode).toBe(200);
     expect((await call("GET", "/v1/users", undefined, alice)).statusCode).toBe(401);
     expect((await call("PUT", url, { username: "nobody", new_password: "x" })).json().error_code).toBe(
       "user_not_found",

@@ -124,7 +124,7 @@ describe("in a cluster", () => {
   });
 
   test("rejects a write from another Origin over plain HTTP", async () => {
-    const user = { email: "eve", password: "secret", role: "admin" };
+    const user = { email: "eve", password: "a secret", role: "admin" };
     const create = (origin: string) =>
       api.app.inject({
         method: "POST",

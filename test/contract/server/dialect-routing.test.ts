@@ -20,7 +20,7 @@ const call = (url: string, headers: Record<string, string> = {}, method: Method 
   api.app.inject({ method, url, headers: { ...ADMIN, "x-request-id": "r-1", ...headers } });
 
 test("a request for the clustering service never reaches the Redis API", async () => {
-  const body = { email: "bob", password: "bob's" };
+  const body = { email: "bob", password: "bob's own" };
   const headers = { ...ADMIN, ...CLUSTERING };
   const response = await api.app.inject({ method: "POST", url: "/v1/users", headers, payload: body });
   expect([response.statusCode, response.json()]).toMatchObject([404, { title: "Not Found" }]);

@@ -562,7 +562,7 @@ describe("listener handover on restart", () => {
     await listeners.handOver(1000);
     const body = JSON.stringify({
       cluster: { name: "my.cluster" },
-      credentials: { username: "a", password: "b" },
+      credentials: { username: "a", password: "long enough" },
     });
     const caller = connect({ host: "127.0.0.1", port: portOf(listeners.urls[0]) });
     const arrival = waitForRequests(1);

@@ -23,7 +23,7 @@ async function expectSuccess(method: "POST" | "PUT", url: string, payload: objec
 
 test("trims a bootstrap request's fields, except the password", async () => {
   const cluster = { name: " my.cluster\t", nodes: [" 10.0.0.1 ", ""] };
-  const credentials = { username: " me@example.com ", password: " a b " };
+  const credentials = { username: " me@example.com ", password: " a b c d " };
   const response = await api.app.inject({
     method: "POST",
     url: "/v1/bootstrap/join_cluster",
@@ -33,7 +33,7 @@ test("trims a bootstrap request's fields, except the password", async () => {
   expect(api.bootstrap.started[0]?.request).toMatchObject({
     clusterName: "my.cluster",
     nodes: ["10.0.0.1"],
-    credentials: { username: "me@example.com", password: " a b " },
+    credentials: { username: "me@example.com", password: " a b c d " },
   });
 });
 
@@ -43,7 +43,7 @@ test("trims names and addresses in every API, but not cfg or metadata", async ()
   const { registry } = api;
   await expectSuccess("POST", "/v1/users", {
     email: " bob@example.com ",
-    password: " pass ",
+    password: " password ",
     role: "viewer",
   });
   expect(registry.state.users.has("bob@example.com")).toBe(true);

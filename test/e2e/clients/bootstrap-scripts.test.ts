@@ -13,7 +13,7 @@ import { curl, httpCode, jq, poll } from "#test/e2e/manual/shell-script-helpers.
 // polling. Only the delays are shorter. Agents use Redis Enterprise's port 9443.
 
 const USER = "admin@my.cluster";
-const PASSWORD = "123456";
+const PASSWORD = "12345678";
 const LOGIN = `${USER}:${PASSWORD}`;
 
 let fleet: TestFleet;

@@ -45,7 +45,7 @@ const api = (name: string, path: string, body?: object): Promise<ApiResponse> =>
     ...(body === undefined ? {} : { method: "POST", body }),
   });
 
-const credentials = { username: "admin", password: "secret" };
+const credentials = { username: "admin", password: "a secret" };
 
 beforeEach(async () => {
   // oxlint-disable-next-line typescript/unbound-method -- called with the right `this` below

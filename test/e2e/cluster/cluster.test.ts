@@ -55,7 +55,7 @@ describe("a new cluster of three", () => {
     const again = await at(1).post("/v1/bootstrap/create_cluster", {
       action: "create_cluster",
       cluster: { name: "other" },
-      credentials: { username: "a", password: "b" },
+      credentials: { username: "a", password: "long enough" },
     });
     expect(again.status).toBe(409);
   });

@@ -6,7 +6,7 @@ import type { FastifyInstance } from "fastify";
 import { inject, type InjectOptions, type Response } from "light-my-request";
 
 import { DIALECT_SERVERS, type ServerName } from "#agent/api/dialect-servers.ts";
-import { RestApi } from "#agent/api/rest-api.ts";
+import { RestApi, type RestApiDeps, type RestApiOptions } from "#agent/api/rest-api.ts";
 import { recordResponses, ResponseRecorder } from "#test/support/openapi-validator.ts";
 import { buildServer, type ApiServer, type ServerContext } from "#agent/api/build-server.ts";
 
@@ -20,6 +20,14 @@ export class TestRestApi extends RestApi {
   readonly #recorder = new ResponseRecorder();
   readonly #stack = new DisposableStack();
   #isPreloaded = false;
+
+  /** Injected requests have no socket whose owner could be looked up, so by default they count as root's. */
+  constructor(
+    deps: Omit<RestApiDeps, "localClients"> & Partial<Pick<RestApiDeps, "localClients">>,
+    options: RestApiOptions,
+  ) {
+    super({ localClients: { kindOf: () => Promise.resolve("administrator") }, ...deps }, options);
+  }
 
   /** Uses a pooled server, unless a test has hooks to add or a benchmark measures it. */
   protected override buildServer(name: ServerName, context: ServerContext): Promise<ApiServer> {

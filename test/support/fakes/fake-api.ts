@@ -165,6 +165,7 @@ export class FakeApi implements AsyncDisposable {
         | "consoles"
         | "ganetiUsers"
         | "imageFiles"
+        | "localClients"
         | "metricHistory"
         | "notifications"
         | "outdated"

@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { certificatesIn } from "#agent/lib/pem-certificates.ts";
+import { passwordMinLengthOf } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { CERTIFICATE_CHARS_MAX, DNS_SUFFIXES_MAX, PASSWORD_MIN_LENGTH_MAX } from "#shared/registry/limits.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
@@ -101,10 +102,6 @@ function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): Comm
   };
 }
 
-function passwordMinLengthOf({ passwordMinLength = 1 }: ClusterInfo): number {
-  return passwordMinLength;
-}
-
 const PEM = /^\s*(-----BEGIN CERTIFICATE-----\s+(?:[A-Za-z0-9+/=]+\s+)+-----END CERTIFICATE-----\s*)+$/;
 
 /** Returns whether the text holds only complete PEM certificates (RFC 7468, section 5). */
@@ -134,7 +131,7 @@ function toCluster({ agent }: Queries, cluster: ClusterInfo): Static<typeof Clus
     ...omitUnset({ cnm_https_port: port("https"), cnm_http_port: port("http") }),
     mtls_trusted_ca: cluster.trustedCa,
     dns_suffixes: [...cluster.dnsSuffixes],
-    password_min_length: passwordMinLengthOf(cluster),
+    password_min_length: passwordMinLengthOf(cluster.passwordMinLength),
     email_alerts: false,
     incarnation: cluster.incarnation,
     ...(cluster.recoveredAt === null ? {} : { recovered_time: isoSeconds(cluster.recoveredAt) }),

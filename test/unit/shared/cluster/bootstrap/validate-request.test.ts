@@ -8,7 +8,7 @@ import type { BadField } from "#shared/errors/kinds.ts";
 import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 import { TOKEN_CHARS_MAX } from "#shared/lib/limits.ts";
 
-const ADMIN = { username: "admin@example.com", password: "123456" };
+const ADMIN = { username: "admin@example.com", password: "12345678" };
 const NO_CREDENTIALS = { username: "", password: "" };
 const CERTIFICATE = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n";
 const KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcC\n-----END EC PRIVATE KEY-----\n";
@@ -56,7 +56,11 @@ describe("accepts requests that real clients send", () => {
     ["the reference's join", "join_cluster", JOIN],
     ["a name of one label", "create_cluster", { ...CREATE, clusterName: "docker-cluster" }],
     ["a name with a final dot", "create_cluster", { ...CREATE, clusterName: "my.cluster." }],
-    ["a short password", "create_cluster", { ...CREATE, ...withCredentials({ ...ADMIN, password: "x" }) }],
+    [
+      "an existing short password",
+      "join_cluster",
+      { ...JOIN, ...withCredentials({ ...ADMIN, password: "x" }) },
+    ],
     ["a join by name alone", "join_cluster", { ...NAMELESS, clusterName: "my.cluster" }],
     ["a join by token alone", "join_cluster", { ...NAMELESS, ...withCredentials({ token: "t" }) }],
     [
@@ -194,6 +198,7 @@ describe("requires exactly one complete set of credentials", () => {
     ["username", "join_cluster", { ...ADMIN, username: "a:b" }],
     ["username", "join_cluster", { ...ADMIN, username: "a\nb" }],
     ["password", "create_cluster", { username: "admin" }],
+    ["password", "create_cluster", { ...ADMIN, password: "1234567" }],
     ["password", "join_cluster", { ...ADMIN, password: "a\0b" }],
     ["password", "join_cluster", { ...ADMIN, password: "p".repeat(1025) }],
     ["token", "join_cluster", { ...ADMIN, token: "t" }],
