@@ -2,6 +2,8 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { LoginKey } from "#agent/credentials/database-login-cipher.ts";
 import { secretLocation } from "#agent/credentials/database-node-login-encryption.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import { scheduleStep } from "#shared/tasks/due-occurrences.ts";
 import { ADMIN } from "#test/support/fakes/fake-api.ts";
 import { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
 
@@ -43,6 +45,17 @@ test("a task is created, exported with its password masked, changed and pruned",
   ]);
   expect(await cluster.apply({ tasks: {} })).toEqual([]);
   expect(await cluster.apply({ tasks: {} }, { prune: true })).toEqual(["delete task invoices"]);
+});
+
+test("a stored task for the first Sunday of a month runs on no other day", async () => {
+  await applyTask({ schedule: "0 3 1-7 * */7", time_zone: "UTC" });
+  const [task] = cluster.state.tasks.values();
+  if (task === undefined) return expect.unreachable();
+  const days = Array.from({ length: 28 }, (_, i) => i + 1).filter((day) => {
+    const stored = { ...task, cursor: epochMs(Date.UTC(2027, 1, day)) };
+    return scheduleStep(cluster.state, stored, Date.UTC(2027, 1, day, 3))?.run === true;
+  });
+  expect(days).toEqual([7]);
 });
 
 test("a task names its next occurrence in its time zone", async () => {
