@@ -6,6 +6,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { failsAtOnce } from "#shared/jobs/immediate-failure.ts";
 import { jobOf } from "#shared/jobs/job-list.ts";
 import { jobCommand, type JobSpec } from "#shared/jobs/job-spec.ts";
 import { INDEX_WAITERS_MAX, JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
@@ -45,6 +46,8 @@ export class ApiJobs implements Jobs, Disposable {
     const random = new Prng(randomInt(2 ** 32));
     const planning = { clusterView: { registry: state, membership }, at: clock.now(), random };
     const prepared = prepareJob(planning, spec);
+    if (context.attempt !== undefined && failsAtOnce(state, prepared, planning.at))
+      context.attempt.beforeRefusal();
     // A plan made on this agent is valid only for the scaling group's current version.
     const cluster = prepared === spec ? undefined : spec.ops[0]?.params["cluster"];
     const version = typeof cluster === "string" ? versionOf(state, SCALING_GROUPS_TOPIC, cluster) : null;

@@ -64,6 +64,15 @@ export interface WriteContext {
   readonly review?: "dry_run" | "guard";
   /** The digest of the dry run that the caller has confirmed. The write is rejected if it would lose something else. */
   readonly acceptedLosses?: string;
+  readonly attempt?: WriteAttempt;
+}
+
+/** A run of a write's handler on a registry that may be stale; see agent/api/http/stale-refusals.ts. */
+export interface WriteAttempt {
+  /** Call before anything that must not happen twice. `Commands` does. */
+  beforeEffect(): void;
+  /** Call before a refusal that is not thrown. It throws if the handler is to run again first. */
+  beforeRefusal(): void;
 }
 
 interface Committed<C extends Command = Command> {

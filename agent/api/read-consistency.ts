@@ -133,10 +133,7 @@ export class ReadCoordinator implements Disposable {
     const { registry, waiters, clock } = this.#deps;
     const signal = disconnectSignal(request);
     const startMs = clock.monotonicMs();
-    if (readOptions.linearizable) {
-      using _ = acquireSlot(request, this.#barrierSlots);
-      await registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS, signal });
-    }
+    if (readOptions.linearizable) await this.catchUp(request);
     const { minIndex, changedAfter } = readOptions;
     if (minIndex !== null && minIndex.index > registry.state.index) {
       const options = { timeoutMs: minIndex.waitMs, signal };
@@ -150,6 +147,14 @@ export class ReadCoordinator implements Disposable {
     }
     request.server.accessControl.reauthorize(request);
     request.readIndex = registry.state.index;
+  }
+
+  /** Waits until the registry has every committed write. Fails on `quorum_lost`, `overloaded` or disconnect. */
+  async catchUp(request: FastifyRequest): Promise<void> {
+    using _ = acquireSlot(request, this.#barrierSlots);
+    const signal = disconnectSignal(request);
+    await this.#deps.registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS, signal });
+    request.server.accessControl.reauthorize(request);
   }
 
   #unchanged(scope: ReadScope, after: number): boolean {

@@ -61,6 +61,8 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
   };
 }
 
-function optionsOf({ by, ...options }: WriteContext): SubmitOptions {
+/** Returns the options of a write that begins now. */
+function optionsOf({ by, attempt, ...options }: WriteContext): SubmitOptions {
+  attempt?.beforeEffect();
   return { ...options, by: by.name, ...(by.login === undefined ? {} : { login: by.login }) };
 }

@@ -49,6 +49,7 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
     ...(via === null ? {} : { via }),
     ...(key === undefined ? {} : { key }),
     ...(expect === undefined ? {} : { expect }),
+    ...(request.attempt && { attempt: request.attempt }),
     signal: disconnectSignal(request),
   };
 }

@@ -16,6 +16,7 @@ import type { NativeDeps } from "#agent/api/native/native-deps.ts";
 import { registerReads, type ReadCoordinator } from "#agent/api/read-consistency.ts";
 import { pathOf, registerRequestLog, RequestLog } from "./request-log.ts";
 import { collectRoutes, type RouteTable } from "./route-table.ts";
+import { registerCatchUpBeforeRefusal } from "./stale-refusals.ts";
 import { routedUrl } from "./openstack-routing.ts";
 import { registerValidation } from "./request-schema-validation.ts";
 import { isPageNavigation } from "./browser-requests.ts";
@@ -78,6 +79,7 @@ export function createServer(common: SharedServerDeps, owns: (path: string) => b
   registerHeaders(app);
   registerGate(app, accessControl);
   registerDryRuns(app);
+  registerCatchUpBeforeRefusal(app, common);
   registerBootstrapLongPoll(app, common);
   registerReads(app, common);
   registerRequestLog(app, common);

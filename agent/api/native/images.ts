@@ -92,7 +92,8 @@ export const imageRoutes = defineRoutes(
       .about(
         "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
       )
-      .handle(async ({ params, body }) => {
+      .handle(async ({ params, body, attempt }) => {
+        attempt?.beforeEffect();
         return { complete: await imageFiles.write(params.checksum, body) };
       });
 
