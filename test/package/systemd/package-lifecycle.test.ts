@@ -194,11 +194,11 @@ describe.skipIf(deb === "")("Debian package", () => {
       "h4",
       "find / /run -xdev -iname '*muster*' -not -path '/srv/*'; getent passwd muster || true",
     );
-    expect(left).toBe("");
+    expect(left).toBe("/etc/systemd/system/muster.service.d\n");
     await untilAlive(hosts, 3);
   }
 
-  test("prints working unit overrides, keeps its data on removal and leaves nothing on purge", async () => {
+  test("prints working unit overrides, keeps its data on removal and leaves only those on purge", async () => {
     await install("h4");
     await hosts.run(
       "h4",
@@ -209,7 +209,7 @@ describe.skipIf(deb === "")("Debian package", () => {
       await hosts.run("h4", "muster leave || true");
     });
     await untilCertified("h4");
-    // The overrides add a running database and a drop-in, which removal and purge must clean up.
+    // The overrides add a running database, which the removal must stop, and a drop-in, which is the operator's.
     await applyPrintedOverrides();
     await removeReinstallAndPurge();
   });
@@ -242,6 +242,49 @@ describe.skipIf(deb === "")("Debian package", () => {
     await hosts.run("h1", "rm -r /etc/systemd/system/muster.service.d; systemctl daemon-reload");
     await hosts.run("h1", RESTORE_CERTIFICATE);
     await untilAlive(hosts, 3);
+  });
+
+  test("a purge keeps the operator's files in /etc/muster, and a new installation can read them", async () => {
+    await using single = await SystemdHosts.boot(1);
+    await single.put("h1", deb, "/srv");
+    const installing = `apt-get install -y /srv/${basename(deb)} >&2`;
+    const left = await single.run(
+      "h1",
+      String.raw`ip link add br0 type bridge; dpkg-deb --control /srv/${basename(deb)} /srv/control
+       /srv/control/preinst install 0.3.0; test -s /etc/muster/allow-bridges -a -s /etc/muster/allow-unfiltered-vlans
+       ${installing}
+       cd /srv; echo key >backup.key; echo login >s3.key; install -o muster -m 400 backup.key s3.key /etc/muster
+       cd /etc/muster; mkdir ca; touch ca/root.pem allow-images; echo guests >allow-lvm-maintenance
+       apt-get purge -y muster >&2
+       find . -type f | sort | xargs; find . -nouser -o -nogroup`,
+    );
+    expect(left).toBe("./allow-images ./allow-lvm-maintenance ./backup.key ./ca/root.pem ./s3.key\n");
+    expect(await single.run("h1", `${installing}; runuser -u muster cat /etc/muster/backup.key`)).toBe(
+      "key\n",
+    );
+  });
+
+  test("of a host's users, only members of the group muster can bootstrap it beside root", async () => {
+    await using single = await SystemdHosts.boot(1);
+    await single.put("h1", deb, "/srv");
+    await single.run(
+      "h1",
+      `apt-get install -y /srv/${basename(deb)}; useradd eve
+       echo '{"bootstrap": {"allow_from": ["10.88.0.0/24"]}}' >/etc/muster/muster.json; systemctl restart muster`,
+    );
+    const body = { cluster: { name: "mine" }, credentials: { username: "eve", password: "long enough" } };
+    const post = (user: string, address: string, path: string) =>
+      single.run(
+        "h1",
+        `runuser -u ${user} -- curl -sk -w '%{http_code}' https://${address}:9443/v1/bootstrap/${path} -d '${JSON.stringify(body)}'`,
+      );
+    for (const address of ["127.0.0.1", "[::1]", "10.88.0.1"]) {
+      expect(await post("eve", address, "create_cluster")).toMatch(/usermod -aG muster.*403$/);
+      for (const user of ["root", "muster"])
+        expect(await post(user, address, "validate/create_cluster")).toMatch(/200$/);
+    }
+    await single.run("h1", "usermod -aG muster eve");
+    expect(await post("eve", "127.0.0.1", "create_cluster")).toBe("200");
   });
 
   test("purges a data directory that is a mount point and preserves submounts", async () => {
