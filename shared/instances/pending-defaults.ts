@@ -11,6 +11,8 @@ const MATTERS: Readonly<Record<StartDefault, (instance: Instance, own: string) =
     listeningOf(instance, own).listenAddress === own &&
     (instance.kind !== "vm" || instance.params["guest_port"] !== undefined),
   memory_limit: () => true,
+  // A container has always had its own, and QEMU uses none.
+  private_ipc: ({ kind }) => kind === "process",
 };
 
 /** Whether a process was started without a default. No release has started `uses` or a list of ports on all addresses. */

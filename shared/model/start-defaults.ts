@@ -7,6 +7,7 @@ import { Type } from "typebox";
 const START_DEFAULTS = {
   private_ports: "private ports",
   memory_limit: "an enforced memory limit",
+  private_ipc: "its own shared memory",
 } as const;
 export type StartDefault = keyof typeof START_DEFAULTS;
 

@@ -17,7 +17,7 @@ interface UnitRecord {
   readonly enforcesMemory?: true;
 }
 
-/** Returns the defaults that a unit was started with. A record from 0.6.0 lists none, and has both or neither. */
+/** Returns the defaults that a unit was started with. A record from 0.6.0 lists none, and has these two or neither. */
 export function defaultsOfUnit({ defaults, enforcesMemory }: UnitRecord): readonly string[] {
   return defaults ?? (enforcesMemory ? ["private_ports", "memory_limit"] : []);
 }
@@ -25,5 +25,7 @@ export function defaultsOfUnit({ defaults, enforcesMemory }: UnitRecord): readon
 /** Returns the defaults of a process without a unit whose start record lists none. Its launcher's variables show them. */
 export async function defaultsOfLauncher(pid: number): Promise<StartDefault[]> {
   const variables = await readFile(`/proc/${pid}/environ`, "latin1").catch(() => "");
-  return PRIVATE_ADDRESS.test(variables) ? ["private_ports", "memory_limit"] : ["memory_limit"];
+  // Without a unit, no restart would bring `private_ipc`.
+  const others = ["memory_limit", "private_ipc"] as const;
+  return PRIVATE_ADDRESS.test(variables) ? ["private_ports", ...others] : [...others];
 }

@@ -305,7 +305,7 @@ test("in a unit without the memory controller, a process is killed at its limit 
   };
   await vi.waitFor(async () => {
     expect(await Promise.all([1, 2, 3].map((n) => next.inspect(`drv-${n}`)))).toMatchObject([
-      { state: "up", isOverLimit: true, missingDefaults: ["private_ports", "memory_limit"] },
+      { state: "up", isOverLimit: true, missingDefaults: ["private_ports", "memory_limit", "private_ipc"] },
       killed,
       killed,
     ]);

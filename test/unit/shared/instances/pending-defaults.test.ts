@@ -20,6 +20,15 @@ test.each([
   expect(pending).toEqual(isPending ? ["private_ports"] : []);
 });
 
+test.each([
+  ["process", ["private_ipc"]],
+  ["container", []],
+  ["vm", []],
+])("whether a %s needs a restart for its own shared memory", (kind, pending) => {
+  const process = { missingDefaults: ["private_ipc"] };
+  expect(pendingDefaultsOf(instanceWith({ kind }), process, "10.0.0.1")).toEqual(pending);
+});
+
 test("only the known defaults that a process is missing are pending", () => {
   const pendingOf = (process: object) => pendingDefaultsOf(instanceWith({}), process, "10.0.0.1");
   expect([pendingOf({}), pendingOf({ missingDefaults: ["future", "memory_limit"] })]).toEqual([
