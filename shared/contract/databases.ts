@@ -331,6 +331,8 @@ export const DatabaseAccess = Type.Object({
   port: Nullable(Type.Integer()),
   /** Set if `port` listens only at each host's cluster address and loopback, unless `database.port_listen` is set. */
   private_port: Type.Optional(Type.Literal(true)),
+  /** Set if clients need no password. `port` and `read_port` are private until they do. */
+  lacks_password: Type.Optional(Type.Literal(true)),
   /** Port on every host that proxies to a read-only replica; null for none. */
   read_port: Nullable(Type.Integer()),
   /** Hosts that are not listening on the database's proxy port. */

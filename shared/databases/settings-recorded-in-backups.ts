@@ -2,6 +2,8 @@ import { isSecret } from "#shared/lib/mask-secrets.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import type { BackupSettings, DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { isLikeChosenPort } from "#shared/model/former-chosen-ports.ts";
+import { mayHaveChosenPort } from "#shared/registry/level-6/readers.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/model/memory-size.ts";
@@ -39,11 +41,19 @@ export function settingsOf(
     memory: parseMemorySize(cfg[limit ?? ""]) || null,
     port: set.port ?? null,
     ...(set.isPortPrivate && { isPortPrivate: true }),
+    ...(set.port !== undefined &&
+      !set.isPortPrivate &&
+      !mayHaveChosenPort(state, set) && { isPortPublished: true }),
     readPort: set.readPort ?? null,
     ...(set.tls !== undefined && { tls: set.tls }),
     options: Object.fromEntries(names.filter(isPortable).map((name) => [name, cfg[name] ?? null])),
     omitted: names.filter((name) => !isPortable(name)),
   };
+}
+
+/** Whether a database that gets its port back from a backup keeps it private. */
+export function isSavedPortPrivate({ port, isPortPrivate, isPortPublished }: BackupSettings): boolean {
+  return isPortPrivate ?? (!isPortPublished && isLikeChosenPort(port ?? 0));
 }
 
 /** Returns the durability that a backup passes on to a new database, unless that gets the default. */

@@ -21,6 +21,8 @@ const BackupSettings = Type.Object({
   memory: Limit,
   port: Limit,
   isPortPrivate: Type.Optional(Type.Literal(true)),
+  /** Set if the port is known to be published by choice. Never set before 0.7.0. */
+  isPortPublished: Type.Optional(Type.Literal(true)),
   readPort: Limit,
   tls: Type.Optional(Type.Enum(["optional", "required"])),
   /** Engine options that all replicas had in common, except the memory limit. */

@@ -49,6 +49,10 @@ export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
         `a grace period needs Redis${traits?.hasFurtherLogins ? "; to avoid downtime, move the clients to a further login first" : ""}`,
       );
     const opened = logins.open(node);
+    if (change.grace_ms && opened.user === `${change.name}:`)
+      throw refused(
+        "it has no password, so anyone could use its published port during a grace period; use `--grace 0`",
+      );
     if (
       traits?.replicatesByUri !== false &&
       loginOf(opened.replUser)?.name === change.name &&

@@ -1,5 +1,6 @@
 import type { Principal, Queries } from "#agent/api/ports.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { hasPrivatePort } from "#shared/databases/proxy/private-ports.ts";
 import { failoverGapOf, whyNotWritable, writeQuorumOf } from "#shared/databases/availability.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-replicas.ts";
@@ -144,7 +145,8 @@ export async function databaseView(
         ? null
         : { newest_ms: backupMs, error: backups?.error ?? null, late: backups?.isAlarm ?? false },
     port,
-    ...(database.isPortPrivate && { private_port: true }),
+    ...(hasPrivatePort(database) && { private_port: true }),
+    ...(database.lacksPassword && { lacks_password: true }),
     read_port: database.readPort,
     closed: views.flatMap(({ member, report }) =>
       (report?.closedPorts ?? []).flatMap((closed) =>

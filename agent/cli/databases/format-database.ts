@@ -33,11 +33,12 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
     ["last backup", backupText(access, nowMs)],
   ];
   const naming = traitsOf(engine)?.relayedTls ? " with sslmode=verify-ca" : "";
+  const privacy = access.lacks_password
+    ? `it is private while it has no password; \`muster databases change ${name} --new-password\` sets one`
+    : `it is private; \`muster databases change ${name} --port ${port}\` publishes it`;
   const connectionRows: (readonly [string, string])[] = [
     ...(port === null ? [] : [["port", `${port} on every host proxies to the primary`] as const]),
-    ...(access.private_port === true
-      ? [["", `it is private; \`muster databases change ${name} --port ${port}\` publishes it`] as const]
-      : []),
+    ...(access.private_port === true && port !== null ? [["", privacy] as const] : []),
     ...(reads === null ? [] : [["", `${reads} on every host proxies to a read-only replica`] as const]),
     ...(access.dbname === undefined ? [] : [["dbname", access.dbname] as const]),
     ...(user === null ? [] : [["user", user] as const]),

@@ -27,7 +27,6 @@ import {
 import { privateAddressesOf, privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
 import { routesOf } from "#shared/databases/proxy/routing-table.ts";
 import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -196,7 +195,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
 
   #privatePorts(): Pick<ProxyConfig, "private"> {
     const { registry, self } = this.#deps;
-    const ports = privatePortsOf(appliedConfiguration(registry.state)?.replicaSets ?? []);
+    const ports = privatePortsOf(registry.state);
     if (this.#options.isPortListenDefault !== true || ports.length === 0) return {};
     const address = registry.state.members.get(self)?.addr ?? "127.0.0.1";
     return { private: { ports, listen: privateAddressesOf(this.#options.listen, address) } };

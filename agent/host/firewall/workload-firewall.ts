@@ -31,7 +31,6 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { SCALING_GROUPS_TOPIC, type Topic } from "#shared/registry/tables.ts";
-import { databases } from "#shared/registry/queries/databases.ts";
 
 const TOPICS: readonly Topic[] = [
   "members",
@@ -188,7 +187,7 @@ export class WorkloadFirewall implements AsyncDisposable {
     const used = new Set([
       ...instances.reports().instances.flatMap(({ port }) => port ?? []),
       ...replicaPortsOf(registry.state),
-      ...privatePortsOf(databases(registry.state).map(({ record }) => record)),
+      ...privatePortsOf(registry.state),
     ]).intersection(guardedPortsOf(registry.state, { ...this.#options, self }));
     if (used.size === 0) return false;
     return (await allListeners()).some(

@@ -78,7 +78,6 @@ export function guardedPortsOf(
   { self, hasPrivatePorts }: Pick<AdmissionContext, "self" | "hasPrivatePorts">,
 ): ReadonlySet<number> {
   const replicas = new Set(replicaPortsOf(registry));
-  const sets = databases(registry).map(({ record }) => record);
   const ports = new Set([
     ...portsIn([INSTANCE_PORTS.first, INSTANCE_PORTS.last]),
     ...replicas,
@@ -87,10 +86,10 @@ export function guardedPortsOf(
   const published = [
     ...instancesOn(registry, self).instances.map((one) => requestedPortOf(one)),
     ...registry.scalingGroups.values().map((group) => balancerOf(registry, group)?.port),
-    ...sets.flatMap(({ port, readPort }) => [port, readPort]),
+    ...databases(registry).flatMap(({ port, readPort }) => [port, readPort]),
   ];
   for (const port of published) ports.delete(port ?? 0);
-  if (hasPrivatePorts) for (const port of privatePortsOf(sets)) ports.add(port);
+  if (hasPrivatePorts) for (const port of privatePortsOf(registry)) ports.add(port);
   return ports;
 }
 

@@ -10,6 +10,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { isSavedPortPrivate } from "#shared/databases/settings-recorded-in-backups.ts";
 import { databaseJobSpec } from "./plan-dispatch.ts";
 import { usedPorts } from "./port-allocation.ts";
 import type { SetSpec } from "./provision-replica-set.ts";
@@ -34,8 +35,8 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
   const { private_port: isChosen, ...spec } = request;
   requireSameLocale(request, backup);
   const former = formerPort(state, name, backup);
-  // A database that gets its former port back serves the same clients as before.
-  const isPrivate = isChosen === true && (former === null || backup.settings?.isPortPrivate === true);
+  const saved = former === null ? undefined : backup.settings;
+  const isPrivate = isChosen === true && (saved === undefined || isSavedPortPrivate(saved));
   const set = {
     ...spec,
     ...(isPrivate && { private_port: true as const }),

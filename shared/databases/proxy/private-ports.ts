@@ -1,9 +1,17 @@
 import { scopeOf } from "#shared/lib/ip-address.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { databases, type Database } from "#shared/registry/queries/databases.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Returns the proxy ports that stay off a host's other networks. */
-export function privatePortsOf(sets: Iterable<ReplicaSet>): number[] {
-  return [...sets].flatMap(({ port, isPortPrivate }) => (isPortPrivate === true ? (port ?? []) : []));
+export function hasPrivatePort({ isPortPrivate, lacksPassword }: Database): boolean {
+  return isPortPrivate || lacksPassword;
+}
+
+/** Returns the proxy ports and read ports that stay off a host's other networks. */
+export function privatePortsOf(state: Readonly<RegistryState>): number[] {
+  return databases(state).flatMap((database) => [
+    ...(hasPrivatePort(database) && database.port !== null ? [database.port] : []),
+    ...(database.lacksPassword && database.readPort !== null ? [database.readPort] : []),
+  ]);
 }
 
 /**

@@ -1,4 +1,5 @@
 import { warningLine } from "#shared/lib/log-warnings.ts";
+import { isLikeChosenPort } from "#shared/model/former-chosen-ports.ts";
 import { ROLE_CHANGES_MAX } from "#shared/registry/limits.ts";
 import type { DesiredState } from "#shared/registry/records/desired-state.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -25,14 +26,14 @@ function creationTimeOf({ masters }: Pick<RegistryState, "masters">, uuid: strin
 }
 
 /**
- * Whether muster may have chosen a database's public port. Below level 6 it stored only the number, which was the first
- * free one from 10000. A port is taken as named only if its number or the database's age shows that it was.
+ * Whether muster may have chosen a database's public port. A port is taken as named only if its number or the
+ * database's age shows that it was.
  */
 export function mayHaveChosenPort(state: State & Pick<RegistryState, "masters">, set: ReplicaSet): boolean {
   const { uuid, port = 0, copies, isPortPrivate } = set;
   const { predatesImageRetention: hadDataAtLevel5, openPortsUntil = Infinity } = markersOf(state);
   if (!hadDataAtLevel5 || isPortPrivate || copies === undefined) return false;
-  return port >= 10_000 && port < 11_000 && (creationTimeOf(state, uuid) ?? 0) <= openPortsUntil;
+  return isLikeChosenPort(port) && (creationTimeOf(state, uuid) ?? 0) <= openPortsUntil;
 }
 
 /** Whether old image versions stay unless the setting says otherwise. */

@@ -2,7 +2,9 @@ import {
   LOGIN_FIELDS,
   type LoginField,
   type DecryptedNode,
+  type EncryptedLogin,
   type RegisteredNode,
+  type StoredLogin,
 } from "#shared/registry/records/database-node.ts";
 import type { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -52,16 +54,25 @@ export const inClearText: DecryptLogins = (node) => {
 
 const NONCE_AND_TAG_BYTES = 28;
 
+/** Returns the size of the login as a JSON string. The cipher adds no padding. */
+function cleartextBytesOf({ sealed }: EncryptedLogin): number {
+  return Math.floor(((sealed.length - sealed.lastIndexOf(".") - 1) * 3) / 4) - NONCE_AND_TAG_BYTES;
+}
+
+/** Whether a login is `NAME:`. Its size tells, so a host without the key knows too. */
+export function hasEmptyPassword(login: StoredLogin): boolean {
+  if (typeof login === "string") return /^[^:]*:$/.test(login);
+  const empty = new TextEncoder().encode(JSON.stringify(`${login.name}:`));
+  return login.name !== undefined && cleartextBytesOf(login) === empty.length;
+}
+
 /** Returns the characters that login encryption adds to a node record. Size limits apply to the cleartext. */
 export function encryptionOverhead(node: RegisteredNode): number {
   let excess = 0;
   for (const field of LOGIN_FIELDS) {
     const login = node[field];
     if (typeof login !== "object") continue;
-    const { sealed: encrypted } = login;
-    const bytes =
-      Math.floor(((encrypted.length - encrypted.lastIndexOf(".") - 1) * 3) / 4) - NONCE_AND_TAG_BYTES;
-    excess += JSON.stringify(login).length - bytes;
+    excess += JSON.stringify(login).length - cleartextBytesOf(login);
   }
   return excess;
 }

@@ -7,6 +7,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { appliedConfiguration, EMPTY_CONFIGURATION, indexOfVersion } from "./database-config.ts";
+import { hasEmptyPassword } from "./database-login-encryption.ts";
 import { isManaged } from "./managed-replica-sets.ts";
 import { splitStorage, type StorageFields } from "#shared/model/storage-fields.ts";
 
@@ -50,6 +51,8 @@ export interface Database {
   readonly lastPrimary: string;
   readonly port: number | null;
   readonly isPortPrivate: boolean;
+  /** Whether clients may need no password. All the database's ports are private meanwhile. */
+  readonly lacksPassword: boolean;
   readonly readPort: number | null;
   readonly tls: "off" | "optional" | "required";
   /** `HOST:PORT` of the external Redis that the database follows until its cut-over. */
@@ -180,6 +183,10 @@ function toDatabase(state: State, set: ReplicaSet): Database {
     lastPrimary: set.nodes.find(({ uuid }) => uuid === (node ?? former))?.uuid ?? set.master,
     port: set.port ?? null,
     isPortPrivate: set.isPortPrivate === true,
+    // A replica set that was assembled by hand may have logins that muster does not know.
+    lacksPassword: replicas.some(({ user }) =>
+      user === undefined ? isManaged(set) : hasEmptyPassword(user),
+    ),
     readPort: set.readPort ?? null,
     tls: set.tls ?? "off",
     source: set.source ?? null,

@@ -1,6 +1,7 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
+import { hasPrivatePort } from "#shared/databases/proxy/private-ports.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 
@@ -131,10 +132,11 @@ function endpointOf(queries: Queries, { database, settings }: Bdb): BdbView["end
     const [, host, own] = /^\[?(.*?)\]?:(\d+)$/.exec(primary?.uri ?? "") ?? [];
     return endpoint(uid, host === undefined ? [] : [host], Number(own ?? 0));
   }
+  const isPrivate = database !== null && hasPrivatePort(database);
   const addresses = membersByUid(registry).flatMap(({ peer, addr, external_addrs: outer }) => {
     const isClosed = membership.view(peer).report?.closedPorts?.some((one) => one.port === port) ?? false;
     const isOpen = liveReportOf({ registry, membership }, peer) !== null && !isClosed;
-    return isOpen ? (outer.length > 0 && database?.isPortPrivate !== true ? outer : [addr]) : [];
+    return isOpen ? (outer.length > 0 && !isPrivate ? outer : [addr]) : [];
   });
   return endpoint(uid, addresses, port);
 }

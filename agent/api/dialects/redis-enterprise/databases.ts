@@ -50,7 +50,7 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
   route("POST /v1/bdbs", WRITE, { body: BdbBody, querystring: DryRunQuery, response: { 200: PartialBdb } })
     .describe("createDatabase", "Create a database")
     .about(
-      `Requires \`name\` and \`memory_size\` (total bytes for all replicas). Without \`authentication_redis_pass\`, clients need no password. The database is ready once its \`status\` is \`active\`. ${DRY_RUN_NOTE}`,
+      `Requires \`name\` and \`memory_size\` (total bytes for all replicas). Without \`authentication_redis_pass\`, clients need no password, and the database listens only at the cluster addresses and on loopback until it has one. The database is ready once its \`status\` is \`active\`. ${DRY_RUN_NOTE}`,
     )
     .handle(async (request) => {
       const { body } = request;

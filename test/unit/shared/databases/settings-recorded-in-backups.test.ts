@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import {
   durabilityKeptBy,
+  isSavedPortPrivate,
   settingDifferences,
   settingsOf,
 } from "#shared/databases/settings-recorded-in-backups.ts";
@@ -72,12 +73,22 @@ test("a backup records secret and per-host options by name only", () => {
 });
 
 test.each([
-  ["a published port that returns stays published", "shop", {}, undefined],
+  ["a published port that returns stays published", "shop", { isPortPublished: true }, undefined],
+  ["a port that an earlier version may have chosen returns private", "shop", {}, true],
+  ["a port that no version chose returns published", "shop", { port: 12_000 }, undefined],
   ["a private port that returns stays private", "shop", { isPortPrivate: true }, true],
   ["a newly chosen port is private", "copy", {}, true],
 ])("%s", (_what, name, settings, isPrivate) => {
   const [order] = created({ name, private_port: true }, { settings });
   expect(order?.set?.private_port).toBe(isPrivate);
+});
+
+test.each([
+  [{ port: 10_000 }, false],
+  [{ port: 10_000, private_port: true }, true],
+])("a backup records whether the port of %j is private", (set, isPrivate) => {
+  const { state } = withReplicaSet(["a"], { engine: "redis", set: { ...set, copies: 1 } });
+  expect(isSavedPortPrivate(settingsOf(state, "a", "redis") as BackupSettings)).toBe(isPrivate);
 });
 
 test("a restore names each difference", () => {

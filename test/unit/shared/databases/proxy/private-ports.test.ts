@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
 
+import { LoginKey } from "#agent/credentials/database-login-cipher.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { portFieldsOf } from "#shared/databases/plans/port-allocation.ts";
 import { privateAddressesOf, privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
@@ -7,7 +8,7 @@ import { Prng } from "#shared/lib/prng.ts";
 import { runToCompletion } from "#shared/lib/time-slicing.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
-import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
+import { hasEmptyPassword, inClearText } from "#shared/registry/queries/database-login-encryption.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
 
@@ -28,10 +29,41 @@ test.each([
   expect(portFieldsOf(port)).toEqual(fields);
 });
 
+test.each(["default", "a", "ab", 'é"'])("an empty password of %s is recognized without the key", (name) => {
+  const key = LoginKey.generate();
+  for (const password of ["", "x", ":", "xy", "xyz"]) {
+    const login = `${name}:${password}`;
+    const encrypted = { name, sealed: key.encrypt(login, { node: "a", field: "user" }) };
+    expect([login, encrypted].map(hasEmptyPassword)).toEqual([password === "", password === ""]);
+  }
+});
+
+describe("the published ports of a database", () => {
+  const set = { port: 12_000, read_port: 12_001, copies: 1 };
+
+  test("are private whenever it has no password", () => {
+    const log = withReplicaSet(["a"], { engine: "redis", set, nodeOf: () => ({ user: "default:" }) });
+    const found = [privatePortsOf(log.state)];
+    for (const user of ["default:x", "default:"]) {
+      log.must({ type: "node.update", uuid: "a", user });
+      log.must({ type: "config.apply" });
+      found.push(privatePortsOf(log.state));
+    }
+    expect(found).toEqual([[12_000, 12_001], [], [12_000, 12_001]]);
+  });
+
+  test("are private without a login, unless the replica set was assembled by hand", () => {
+    const found = [set, { port: 12_000 }].map((one) =>
+      privatePortsOf(withReplicaSet(["a"], { set: one }).state),
+    );
+    expect(found).toEqual([[12_000, 12_001], []]);
+  });
+});
+
 describe("a private port", () => {
   function fixture() {
     const set = { name: "shop", port: 10_000, copies: 1, private_port: true };
-    const log = withReplicaSet(["a"], { engine: "redis", set });
+    const log = withReplicaSet(["a"], { engine: "redis", set, nodeOf: () => ({ user: "shop:secret" }) });
     const { liveness, report } = makeHostView();
     const host = { liveness, report: report && { ...report, engines: ["redis"] } };
     const clusterView = clusterViewOf(log, [host, host, host]);
@@ -60,7 +92,8 @@ describe("a private port", () => {
   ] as const)("after the update %j, the private ports are %j", (fields, ports) => {
     const { log } = fixture();
     log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], ...fields });
-    expect(privatePortsOf(log.state.replicaSets.values())).toEqual(ports);
+    log.must({ type: "config.apply" });
+    expect(privatePortsOf(log.state)).toEqual(ports);
   });
 
   test("is not exported, so that the export changes nothing, and publishes nothing elsewhere", () => {

@@ -14,7 +14,6 @@ import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { raiseTo, withOlderHosts } from "#test/support/level-6-log.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
-import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
 import { rewriteReplicaSets } from "#shared/registry/level-6/rewrite-replica-sets.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 
@@ -147,10 +146,10 @@ test("a managed database that was a shard without asking stays one at every leve
 });
 
 describe("a database's port", () => {
-  const privatePorts = ({ state }: RegistryLog) => [
-    privatePortsOf(state.replicaSets.values()),
-    privatePortsOf(appliedConfiguration(state)?.replicaSets ?? []),
-  ];
+  const privatePorts = ({ state }: RegistryLog) =>
+    [[...state.replicaSets.values()], appliedConfiguration(state)?.replicaSets ?? []].map((sets) =>
+      sets.filter(({ isPortPrivate }) => isPortPrivate).map(({ port }) => port),
+    );
 
   test("becomes private if an earlier version may have chosen it", () => {
     expect(privatePorts(raised(withShard({ level: 5, port: 10_000 })))).toEqual([[10_000], [10_000]]);
