@@ -26,6 +26,7 @@ const ENTRIES = {
   "verify-worker": "agent/cluster/backup/verify-worker.ts",
   "copy-volume": "agent/privileged/copy-volume.ts",
   "pause-writes": "agent/privileged/pause-writes.ts",
+  "resume-writes": "agent/privileged/resume-writes.ts",
   privileged: "agent/privileged/main.ts",
 };
 

@@ -48,7 +48,7 @@ import {
   type MachineHost,
 } from "./systemd-units.ts";
 import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
-import { pauseCommand } from "./pause.ts";
+import { pauseCommand, resumeCommand } from "./pause.ts";
 
 // The root helper, the only part of muster that runs as root. systemd starts it for each connection to a socket that
 // only the agent's user can open; see systemd/muster-privileged.socket. It reads one line and writes one line per
@@ -241,7 +241,9 @@ async function handOver(request: StreamingRequest): Promise<void> {
   if (request.do === "pause") {
     const pid = Number((await stateOf(serviceOf(request.unit)))["MainPID"]);
     // A unit that has stopped has the pid 0, which the pause reports like any other exit.
-    return startWithConnection(pauseArguments(pauseCommand(request, pid, userOf(request.unit))), "the pause");
+    const workload = [request, pid, userOf(request.unit)] as const;
+    const args = pauseArguments(pauseCommand(...workload), resumeCommand(...workload));
+    return startWithConnection(args, "the pause");
   }
   requireAllowedDefinition(request.folder);
   const installation = installationOf(request, lstatSync(SOCKET));

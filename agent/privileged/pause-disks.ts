@@ -52,6 +52,11 @@ export class FrozenDisks {
   }
 }
 
+/** Thaws those of a container's disks that are frozen. */
+export async function thawContainer(pid: number): Promise<void> {
+  await Promise.all(openDisks({ pid, disks: 0 }).map(thaw));
+}
+
 /** Returns whether the disk was still frozen. */
 async function thaw(disk: number): Promise<boolean> {
   for (let attempt = 0; attempt < THAW.attemptsMax; attempt += 1) {
@@ -63,7 +68,7 @@ async function thaw(disk: number): Promise<boolean> {
 }
 
 /** Opens the disks in the mount namespace of the first of the container's processes that has any. An overlay is skipped. */
-function openDisks({ pid: main, disks: count }: Order): number[] {
+function openDisks({ pid: main, disks: count }: Pick<Order, "pid" | "disks">): number[] {
   for (const pid of withDescendants([main], allProcesses())) {
     const mounts = readProcFile(`${pid}/mountinfo`).matchAll(DISK_MOUNT);
     // A later mount at the same path covers the earlier one.

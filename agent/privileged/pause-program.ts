@@ -55,26 +55,13 @@ export class StoppedProgram {
   }
 
   async resume(): Promise<void> {
-    for (const pid of this.#stopped) {
-      try {
-        process.kill(pid, "SIGCONT");
-      } catch {
-        // The process was killed meanwhile.
-      }
-    }
+    continueAll(this.#stopped);
     // The report must follow the last byte of a tar that is being killed.
     await this.#archiverClosed;
   }
 
-  /** A program's processes are those of its unit's user or else of its session, and their descendants. */
   #runningProcesses(): number[] {
-    const { pid, user } = this.#order;
-    const all = allProcesses();
-    const own = all.filter((one) => (user === null ? one.session === pid : one.user === user));
-    return withDescendants(
-      own.map((one) => one.pid),
-      all,
-    ).filter(hasRunningThread);
+    return processesOf(this.#order).filter(hasRunningThread);
   }
 
   #stop(pid: number): void {
@@ -84,6 +71,31 @@ export class StoppedProgram {
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException;
       if (code !== "ESRCH") throw new Error(`process ${pid} cannot be stopped: ${code}`, { cause: error });
+    }
+  }
+}
+
+/** Continues all of a program's processes, whoever has stopped them. */
+export function continueProgram(program: Pick<Order, "pid" | "user">): void {
+  continueAll(processesOf(program));
+}
+
+/** A program's processes are those of its unit's user or else of its session, and their descendants. */
+function processesOf({ pid, user }: Pick<Order, "pid" | "user">): number[] {
+  const all = allProcesses();
+  const own = all.filter((one) => (user === null ? one.session === pid : one.user === user));
+  return withDescendants(
+    own.map((one) => one.pid),
+    all,
+  );
+}
+
+function continueAll(pids: Iterable<number>): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, "SIGCONT");
+    } catch {
+      // The process was killed meanwhile.
     }
   }
 }

@@ -1,25 +1,31 @@
+import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { writeSync } from "node:fs";
+import { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { FrozenDisks } from "./pause-disks.ts";
 import { StoppedProgram } from "./pause-program.ts";
-import { PauseFailure, type PauseOrder, type PauseReport } from "./pause.ts";
+import { PauseFailure, resumeCommand, type PauseOrder, type PauseReport } from "./pause.ts";
 import { isAlive } from "./process-status.ts";
+import { HEARTBEAT_MS, STALL_S, startStallGuard, type StallGuard } from "./stall-guard.ts";
 
 // Pauses a workload's writes while the agent copies its disks. It runs outside the workload and the agent, so that the
-// pause ends whatever happens to either: when its input closes, when the workload exits, or at the deadline.
+// pause ends whatever happens to either: when its input closes or falls silent, when the workload exits, or at the
+// deadline. If this process is killed or stalls, resume-writes.ts ends the pause.
 //
 // Its argument is a `PauseOrder`. Standard input and output are the agent's connection:
-// 1. It pauses the workload, and prints a `PauseReport` as a line of JSON.
-// 2. After a line of input, it prints a program's directory as a tar archive, and ends the pause.
-// 3. It prints a NUL and a second report.
+// 1. It pauses the workload, and prints a `PauseReport` as a line of JSON. From then on, the agent sends heartbeats.
+// 2. After a newline, it prints a program's directory as a tar archive, and ends the pause.
+// 3. It prints a NUL and a second report, and closes its output.
 //
 // Only tar writes much during the pause, so an agent that does not read cannot block this process.
 
 const [STDOUT, STDERR] = [1, 2];
 const POLL_MS = 20;
 const ERROR_CHARS_MAX = 400;
+/** How long the input stays open for a silent agent after the pause. A failed write would cost it the last report. */
+const LINGER_MS = 60_000;
 
 /** A way to pause a workload. Only `resume` ignores the signal that ends the pause. */
 interface Pause {
@@ -51,6 +57,31 @@ function print(descriptor: number, text: string): void {
   }
 }
 
+/** Has this process killed if it stalls, and the workload resumed if it is killed. In a unit, systemd does both. */
+function guardItself(): StallGuard | null {
+  if (order.user === null)
+    return startStallGuard('read -t 0 || kill -KILL $PPID; "$@"', resumeCommand(order, order.pid, null));
+  const heartbeat = [`WATCHDOG_USEC=${STALL_S * 1e6}`, "WATCHDOG=1"];
+  // If the heartbeats fail, systemd ends the pause.
+  const notify = (): void => void execFile("systemd-notify", heartbeat, () => undefined);
+  notify();
+  setInterval(notify, HEARTBEAT_MS);
+  return null;
+}
+
+/** Calls `onSilence` when the agent has sent nothing for that long. */
+function whenSilentFor(ms: number, onSilence: () => void): void {
+  const timer = setTimeout(onSilence, ms);
+  process.stdin.on("data", () => timer.refresh());
+}
+
+async function untilCopied(signal: AbortSignal): Promise<void> {
+  const stalled = new PauseFailure("interrupted", "the agent has stalled");
+  whenSilentFor(STALL_S * 1000, () => ended.abort(stalled));
+  process.stdin.on("data", (chunk: Buffer) => chunk.includes("\n") && process.stdin.emit("copied"));
+  await once(process.stdin, "copied", { signal });
+}
+
 /** Returns the duration of the pause. The workload runs again in any case. */
 async function pauseUntilCopied(pause: Pause, onPaused: (pausedMs: number) => void): Promise<number> {
   const { signal } = ended;
@@ -63,7 +94,7 @@ async function pauseUntilCopied(pause: Pause, onPaused: (pausedMs: number) => vo
   void watchWorkload();
   try {
     await pause.begin(signal);
-    const copied = once(process.stdin, "data", { signal });
+    const copied = untilCopied(signal);
     onPaused(performance.now() - startMs);
     await copied;
     await pause.finish?.(signal);
@@ -82,10 +113,16 @@ function reportOf(thrown: unknown): PauseReport {
   return cause instanceof PauseFailure ? { error, kind: cause.kind } : { error };
 }
 
+const dismissed = Promise.withResolvers<void>();
+function dismiss(reason: string): void {
+  ended.abort(new Error(reason));
+  dismissed.resolve();
+}
+
 for (const name of ["SIGHUP", "SIGINT", "SIGTERM"])
-  process.on(name, () => ended.abort(new Error("the pause was ended by a signal")));
-for (const event of ["end", "error"])
-  process.stdin.on(event, () => ended.abort(new Error("the agent has gone")));
+  process.on(name, () => dismiss("the pause was ended by a signal"));
+for (const event of ["end", "error"]) process.stdin.on(event, () => dismiss("the agent has gone"));
+const guard = guardItself();
 // The root helper waits for this line.
 print(STDERR, "begun\n");
 
@@ -97,5 +134,10 @@ const report = await pauseUntilCopied(
     separator = "\0";
   },
 ).then((pausedMs): PauseReport => ({ pausedMs }), reportOf);
+await guard?.release();
 print(STDOUT, `${separator}${JSON.stringify(report)}\n`);
+const output = new Socket({ fd: STDOUT, readable: false }).on("error", dismissed.resolve);
+output.end();
+whenSilentFor(LINGER_MS, dismissed.resolve);
+await dismissed.promise;
 process.exit();

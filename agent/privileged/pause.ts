@@ -5,6 +5,7 @@ import type { PauseTarget } from "#agent/ports/privileged.ts";
 // What the agent and the root helper know about the program pause-writes.ts: its command and its reports.
 
 const PROGRAM = fileURLToPath(new URL("./pause-writes.ts", import.meta.url));
+const RESUMER = fileURLToPath(new URL("./resume-writes.ts", import.meta.url));
 
 export type PauseOrder = PauseTarget & {
   /** The longest that writes may pause. */
@@ -47,4 +48,10 @@ export function pauseCommand(
   const what = "home" in target ? { home: target.home } : { disks: target.disks };
   const order: PauseOrder = { ...what, seconds: target.seconds, pid, user };
   return [process.execPath, PROGRAM, JSON.stringify(order)];
+}
+
+/** Returns the command that ends a pause whose program cannot. Its arguments need no quoting in a unit. */
+export function resumeCommand(target: PauseTarget, pid: number, user: number | null): readonly string[] {
+  const kind = "home" in target ? "program" : "container";
+  return [process.execPath, RESUMER, kind, String(pid), ...(user === null ? [] : [String(user)])];
 }

@@ -384,8 +384,8 @@ export function installArguments(
   );
 }
 
-/** Returns the systemd-run arguments for pause-writes.ts. It must outlive a shortage of memory, or disks would stay frozen. */
-export function pauseArguments(command: readonly string[]): readonly string[] {
+/** Returns the systemd-run arguments for pause-writes.ts. systemd kills it if it stalls, and runs `resume` after it. */
+export function pauseArguments(command: readonly string[], resume: readonly string[]): readonly string[] {
   const capabilities =
     "CAP_SYS_ADMIN CAP_SYS_PTRACE CAP_SYS_CHROOT CAP_KILL CAP_DAC_READ_SEARCH CAP_SETUID CAP_SETGID";
   return runArguments(
@@ -396,6 +396,11 @@ export function pauseArguments(command: readonly string[]): readonly string[] {
       "RestrictAddressFamilies=AF_UNIX",
       "OOMScoreAdjust=-1000",
       "Environment=LC_ALL=C",
+      "NotifyAccess=all",
+      // The program shortens this once it runs.
+      "WatchdogSec=60",
+      "WatchdogSignal=SIGKILL",
+      `ExecStopPost=${resume.join(" ")}`,
     ],
     command,
   );

@@ -109,8 +109,12 @@ export class InstanceBackups implements AsyncDisposable {
 
   /** Removes the remains of interrupted backups, then starts the schedule. Shared storage may hang, so this is not awaited. */
   start(): void {
-    const { storage } = this.#deps;
-    const cleanUp = async (one: Instance) => removeStaging(storage.directoryOf(one));
+    const { storage, driver } = this.#deps;
+    const cleanUp = async (one: Instance): Promise<void> => {
+      // The reconciler would thaw a guest too, but only with a quorum. A VM that does not run has no monitor.
+      if (INSTANCE_KINDS[one.kind].isVm) await driver.snapshots.recover(one.uuid).catch(() => undefined);
+      await removeStaging(storage.directoryOf(one));
+    };
     for (const one of this.#localInstances)
       this.#cleanups.set(
         one.uuid,

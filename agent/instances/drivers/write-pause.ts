@@ -7,6 +7,7 @@ import { sendPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { childEnvironment } from "#agent/lib/child-environment.ts";
 import type { PauseRequest, PauseTarget } from "#agent/ports/privileged.ts";
 import { pauseCommand, type PauseReport } from "#agent/privileged/pause.ts";
+import { HEARTBEAT_MS } from "#agent/privileged/stall-guard.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
@@ -81,12 +82,13 @@ async function begin(
   const lineEnd = pending.indexOf("\n") + 1;
   pausedMsIn(pending.subarray(0, lineEnd), seconds);
   pending = pending.subarray(lineEnd);
+  const send = (text: string): void => void (input.writable && input.write(text));
+  stack.use(setInterval(send, HEARTBEAT_MS, "."));
   const owned = stack.move();
   return {
     [Symbol.dispose]: () => owned.dispose(),
     async finish(write) {
-      // A program that has already reported its end may have closed the connection.
-      if (pending.length === 0 && output.readableLength === 0) input.write("\n");
+      send("\n");
       while (await read()) {
         const surplus = pending.length - REPORT_BYTES_MAX;
         if (surplus <= 0) continue;

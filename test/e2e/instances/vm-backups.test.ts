@@ -148,6 +148,36 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     },
   );
 
+  test.each(["SIGKILL", "SIGSTOP"] as const)(
+    "a guest is thawed without its agent, which gets %s during the freeze",
+    async (signal) => {
+      const before = await backupsOf("vm1");
+      await inside("vm1", "rm -f /freezing; : >/wait");
+      const shell = await new ClusterGuest("vm1", agents).shell();
+      const { json } = await own.post("/muster/v1/instances/vm1/snapshot", {});
+      await shell.run("until [ -e /freezing ]; do usleep 20000; done");
+      // The guest's console needs the agent, so the guest writes by itself, and the test reads its disk.
+      const write =
+        "while pidof hook >/dev/null; do usleep 20000; done; sleep 1; echo thawed-$0 >/mnt/file; sync";
+      await shell.run(`(sh -c 'sleep 2; rm /wait; ${write}' ${signal} &)`);
+      const directory = await directoryOf("vm1");
+      if (signal === "SIGKILL") await other.stop(signal);
+      else other.signal(signal);
+      await vi.waitFor(
+        () =>
+          execFileSync("sh", ["-c", `head -qc 16M disk-* | grep -aq thawed-${signal}`], { cwd: directory }),
+        SLOW,
+      );
+      if (signal === "SIGKILL") {
+        await typed(`muster jobs cancel ${json.job}`);
+        await other.start();
+      } else other.signal("SIGCONT");
+      const { status } = await new ClusterGuest("vm1", agents).ended(json.job);
+      expect(status).toBe(signal === "SIGKILL" ? "canceled" : "error");
+      await vi.waitFor(async () => expect(await backupsOf("vm1")).toEqual(before), SLOW);
+    },
+  );
+
   test("a migration interrupts a scheduled backup, which the new host repeats", async () => {
     const guest = new ClusterGuest("vm1", agents);
     await guest.untilHostsReady();

@@ -7,10 +7,13 @@ import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 
 import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
-import { pauseProcess } from "#agent/instances/drivers/write-pause.ts";
+import { pauseProcess, PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
 import type { PauseTarget } from "#agent/ports/privileged.ts";
+import { STALL_S } from "#agent/privileged/stall-guard.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 const CAN_MOUNT = process.getuid?.() === 0;
+const RESUME_MS_MAX = 20_000;
 const { signal } = new AbortController();
 
 /** Each count goes to `$COUNTER`, and then to `progress`. The writer is a grandchild in a session of its own. */
@@ -30,7 +33,8 @@ async function startWorkload(kind: "program" | "container") {
       : ["unshare", "--mount", "sh", "-ec", `${MOUNT}; export COUNTER=/run/disk0/n; ${WRITER}`];
   const child = spawn(command, args, { cwd: path, detached: true, stdio: "ignore" });
   const numberIn = async (name: string) => Number(await readFile(join(path, name), "utf8").catch(() => 0));
-  const untilAbove = (count: number) => expect.poll(() => numberIn("progress")).toBeGreaterThan(count);
+  const untilAbove = (count: number) =>
+    expect.poll(() => numberIn("progress"), { timeout: RESUME_MS_MAX }).toBeGreaterThan(count);
   await untilAbove(0);
   await expect.poll(() => numberIn("writer")).toBeGreaterThan(0);
   const writer = await numberIn("writer");
@@ -50,6 +54,15 @@ async function startWorkload(kind: "program" | "container") {
       return numberIn("progress");
     },
     untilAbove,
+    /** Like `untilAbove`, but blocks this process. */
+    stallUntilAbove(count: number): void {
+      const script = `until [ "$(cat progress)" -gt ${count} ]; do sleep 0.1; done`;
+      execFileSync("sh", ["-c", script], { cwd: path, timeout: RESUME_MS_MAX });
+    },
+    signalPause(name: string): void {
+      const search = ["--parent", String(process.pid), "--full", `pause-writes.*"pid":${child.pid},`];
+      process.kill(Number(execFileSync("pgrep", search)), name);
+    },
     pause: (more: object = {}) => pauseProcess(child.pid ?? 0, { ...target, seconds: 60, signal, ...more }),
     [Symbol.asyncDispose]: () => owned.disposeAsync(),
   };
@@ -108,15 +121,37 @@ describe.each(["program", ...(CAN_MOUNT ? (["container"] as const) : [])] as con
       await using workload = await startWorkload(kind);
       using pause = await workload.pause();
       const count = await workload.untilBlocked();
-      const search = [
-        "--parent",
-        String(process.pid),
-        "--full",
-        `pause-writes.*"pid":${workload.child.pid},`,
-      ];
-      process.kill(Number(execFileSync("pgrep", search)), "SIGTERM");
+      workload.signalPause("SIGTERM");
       await workload.untilAbove(count + 1);
       await expect(pause.finish(() => Promise.resolve())).rejects.toThrow("ended by a signal");
+    });
+
+    test.each(["SIGKILL", ...(IS_EXTENDED ? ["SIGSTOP"] : [])])(
+      "ends when its own process gets %s, which fails the backup",
+      async (name) => {
+        await using workload = await startWorkload(kind);
+        using pause = await workload.pause();
+        const count = await workload.untilBlocked();
+        workload.signalPause(name);
+        await workload.untilAbove(count + 1);
+        await expect(pause.finish(() => Promise.resolve())).rejects.toThrow("ended without a report");
+      },
+    );
+
+    test.runIf(IS_EXTENDED)("outlasts the time in which a stall is noticed, if nothing stalls", async () => {
+      await using workload = await startWorkload(kind);
+      using pause = await workload.pause({ seconds: STALL_S + 2 });
+      await workload.untilAbove((await workload.untilBlocked()) + 1);
+      await expect(pause.finish(() => Promise.resolve())).rejects.toThrow(PauseTooLong);
+    });
+
+    test.runIf(IS_EXTENDED)("ends when the agent stalls, which fails the backup", async () => {
+      await using workload = await startWorkload(kind);
+      using pause = await workload.pause();
+      workload.stallUntilAbove((await workload.untilBlocked()) + 1);
+      await expect(pause.finish(() => Promise.resolve())).rejects.toStrictEqual(
+        new SnapshotInterrupted("the agent has stalled"),
+      );
     });
   },
 );

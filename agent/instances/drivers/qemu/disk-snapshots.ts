@@ -144,6 +144,7 @@ export class DiskSnapshots {
     work: () => Promise<void>,
   ): Promise<GuestState> {
     using agent = await this.#connectToAgent(uuid);
+    using guard = agent?.guardFreeze();
     let mayBeFrozen = false;
     let state: GuestState = "running";
     try {
@@ -160,6 +161,7 @@ export class DiskSnapshots {
         mayBeFrozen = false;
         await this.#setMarker(uuid, false);
       }
+      if (!mayBeFrozen) await guard?.release();
       addNote(
         `the file systems are not frozen, so they are saved as after a power cut: ${errorMessage(error)}`,
       );
@@ -169,6 +171,8 @@ export class DiskSnapshots {
     } finally {
       if (mayBeFrozen) await raceAbort(this.#thaw(uuid, agent, THAW_MS_MAX).catch(throwStillFrozen), signal);
     }
+    const hasHeld = await guard?.release();
+    if (state === "frozen" && !hasHeld) throw new SnapshotInterrupted("the agent has stalled");
     return state;
   }
 

@@ -1,6 +1,7 @@
 import { randomInt } from "node:crypto";
 import type { Socket } from "node:net";
 
+import { startStallGuard, type StallGuard } from "#agent/privileged/stall-guard.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 
 /** This byte is invalid in JSON. It resets the guest agent's parser, and precedes its response to a sync. */
@@ -47,6 +48,15 @@ export class GuestAgent implements Disposable {
     const { desc } = response.error ?? {};
     const text = typeof desc === "string" ? desc.slice(0, ERROR_CHARS_MAX).replaceAll(/[^ -~]/g, "?") : "";
     throw new GuestAgentRefusal(`the guest agent refused ${command}: ${text}`);
+  }
+
+  /**
+   * Has the guest thawed if the agent dies or stalls. The guard shares this connection, because QEMU accepts no second
+   * one, and keeps it open until QEMU has read the command.
+   */
+  guardFreeze(): StallGuard {
+    const thaw = JSON.stringify({ execute: "guest-fsfreeze-thaw" });
+    return startStallGuard(String.raw`printf '\377%s\n' "$1" >&3; sleep 1`, [thaw], this.#socket);
   }
 
   [Symbol.dispose](): void {
