@@ -7,6 +7,7 @@ import { hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/in
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { diskRemoval, takesFinalBackup } from "./disk-removal.ts";
 import { findExport } from "./export-lookup.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
@@ -29,39 +30,53 @@ const DISK_ADDRESSES: Readonly<Record<Instance["kind"], string>> = {
   fake: "variables",
 };
 
+const FINAL_BACKUP = "A final backup is kept.";
+const NO_FINAL_BACKUP = "No final backup is taken.";
+
 type State = Readonly<RegistryState>;
 
 const dataLoss = (text: string): Loss => requestedLoss("data", text);
 const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
 
 /** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
-export function instanceLosses(before: Instance, state: State): Loss[] {
+export function instanceLosses(before: Instance, state: State, { isHostUp = true } = {}): Loss[] {
   const { uuid } = before;
   const node = nodeIdOf(before);
   const after = state.instances.get(uuid);
-  if (after === before || before.deleting) return [];
-  const losses = changeLosses(state, before, after);
+  const isBackedUp = (one: Instance): boolean => takesFinalBackup(state, { ...one, disks: before.disks });
+  const losesBackup = isBackedUp(before) && !isBackedUp(after ?? before);
+  if (after === before || (before.deleting && !losesBackup)) return [];
+  const backup = isHostUp && isBackedUp(after ?? before) ? FINAL_BACKUP : NO_FINAL_BACKUP;
+  const losses = changeLosses(state, before, after, backup);
   if (node === undefined) return losses.map((loss) => identifiedBy(loss, loss.text, uuid));
   // A reconciled group replaces instances without disks at any time, so their number may differ by the confirmation.
   if (before.disks.length === 0 && state.groupNodes.get(node)?.due !== undefined)
     return losses.map((loss) => identifiedBy(loss));
   // A scaling group replaces its instances and picks those to delete by itself, so a confirmation covers their number.
-  const nameless = changeLosses(state, { ...before, name: "" }, after && { ...after, name: "" });
+  const nameless = changeLosses(state, { ...before, name: "" }, after && { ...after, name: "" }, backup);
   return losses.map((loss, at) => identifiedBy(loss, nameless[at]?.identity ?? nameless[at]?.text));
 }
 
-function changeLosses(state: State, before: Instance, after: Instance | undefined): Loss[] {
-  if (after === undefined || after.deleting) return [deletionLoss(state, after ?? before)];
-  const ofDisks = [...diskLosses(before, after), ...unbackedVolumeLosses(state, before, after)];
-  if (after.installed > before.installed) return [reinstallLoss(state, before, after), ...ofDisks];
+/** `backup` is the sentence about the final backup. */
+function changeLosses(state: State, before: Instance, after: Instance | undefined, backup: string): Loss[] {
+  if (after === undefined || after.deleting) return [deletionLoss(state, after ?? before, backup)];
+  const ofDisks = [...diskLosses(before, after, backup), ...unbackedVolumeLosses(state, before, after)];
+  if (after.installed > before.installed) return [reinstallLoss(state, before, after, backup), ...ofDisks];
   return [...ofDisks, ...replicaLosses(state, before, after), ...downtime(before, after)];
 }
 
-function deletionLoss(state: State, instance: Instance): Loss {
+function deletionLoss(state: State, instance: Instance, backup: string): Loss {
   const { name, disks } = instance;
   const text = isReplaced(state, instance)
     ? `Instance ${name} is replaced by a new instance and loses ${contentOf(disks)}.`
     : `Instance ${name} is deleted with ${contentOf(disks)}.`;
+  return disks.length === 0
+    ? withRetainedFiles(state, instance, text)
+    : diskRemoval(withRetainedFiles(state, instance, `${text} ${backup}`));
+}
+
+function withRetainedFiles(state: State, instance: Instance, text: string): Loss {
+  const { name, disks } = instance;
   if (!retainsFiles(state, instance)) return dataLoss(text);
   const restore = (target: string): string => restoreCommand(target, retainedEntryOf(instance));
   const wayBack =
@@ -84,7 +99,7 @@ function unbackedVolumeLosses(state: State, before: Instance, after: Instance): 
 }
 
 /** An instance finds its disks by position, so one that moves is no longer where the application writes. */
-function diskLosses(before: Instance, after: Instance): Loss[] {
+function diskLosses(before: Instance, after: Instance, backup: string): Loss[] {
   return before.disks.flatMap((one, from) => {
     const { uuid, name, size, mount } = one;
     const disk = `${mount === undefined ? `Disk ${name ?? from}` : `Volume ${mount}`} of instance ${before.name}`;
@@ -93,7 +108,9 @@ function diskLosses(before: Instance, after: Instance): Loss[] {
     if (to === -1) {
       const restore = restoreCommand(before.name, uuid, diskLabelOf(one, from));
       const wayBack = `add the disk again and run ${restore}`;
-      return retainedLoss(`${disk} (${formatBytes(size * MIB)}) is deleted.`, before, wayBack);
+      return diskRemoval(
+        retainedLoss(`${disk} (${formatBytes(size * MIB)}) is deleted. ${backup}`, before, wayBack),
+      );
     }
     return requestedLoss(
       "writes",
@@ -117,7 +134,7 @@ export function instanceTaskLosses(
     if (instance === undefined || host === undefined) return [];
     const { name, wanted: desired } = instance;
     if (work === RECREATE_DISKS_TASK)
-      return dataLoss(`Missing disks of instance ${name} are replaced by empty ones.`);
+      return diskRemoval(dataLoss(`Missing disks of instance ${name} are replaced by empty ones.`));
     const replacement = replacementOf(work, params, instance);
     const { notes = [] } = params as { readonly notes?: readonly string[] };
     if (replacement !== null)
@@ -168,21 +185,25 @@ export function instanceDepartureLosses(state: State, peer: string): Loss[] {
   });
 }
 
-function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
+function reinstallLoss(state: State, before: Instance, after: Instance, backup: string): Loss {
   const { name, disks } = before;
   const host = nameOf(state, assignedHostOf(before) ?? "");
   if (after.awaitsBackup !== undefined || before.awaitsBackup !== undefined)
     return dataLoss(`Instance ${name} gives up ${contentOf(disks)} on ${host}, which may have newer data.`);
   if (assignedHostOf(after) !== assignedHostOf(before))
-    return dataLoss(`Instance ${name} gets empty disks, and loses ${contentOf(disks)} on ${host}.`);
+    return diskRemoval(
+      dataLoss(`Instance ${name} gets empty disks, and loses ${contentOf(disks)} on ${host}.`),
+    );
   if (hasOnlyVolumes(before))
     return uptimeLoss(
       `Instance ${name} is down while it restarts from its image. Only its volumes are kept.`,
     );
-  const erased = disks.length === 0 ? "directory" : "first disk and the directory";
-  const others = disks.length > 1 ? " Its other disks are kept." : "";
   const wayBack = `run ${restoreCommand(name, retainedEntryOf(before))}`;
-  return retainedLoss(`The reinstall erases the ${erased} of instance ${name}.${others}`, before, wayBack);
+  if (disks.length === 0)
+    return retainedLoss(`The reinstall erases the directory of instance ${name}.`, before, wayBack);
+  const others = disks.length > 1 ? " Its other disks are kept." : "";
+  const text = `The reinstall erases the first disk and the directory of instance ${name}.${others} ${backup}`;
+  return diskRemoval(retainedLoss(text, before, wayBack));
 }
 
 function replicaLosses(state: State, { name, replica }: Instance, { replica: next }: Instance): Loss[] {
@@ -210,7 +231,7 @@ function contentOf(disks: Instance["disks"]): string {
 /** Adds to a loss of files whether they are retained. The way to get them back is no part of its identity. */
 function retainedLoss(what: string, instance: Instance, wayBack?: string): Loss {
   if (DISK_TEMPLATES[instance.diskTemplate].inVolumes)
-    return dataLoss(`${what} The previous data is not kept.`);
+    return dataLoss(`${what} The previous data is not kept on the host.`);
   const text = `${what} The previous files stay on the host for a day, if there is free space.`;
   return wayBack === undefined
     ? dataLoss(text)

@@ -112,13 +112,15 @@ function lostDisksRemedy(context: IssueContext, instance: Instance, host: Member
 
 /** Reports each VM whose backup failed. Many other instances share one issue, since a store fails for all of them. */
 function backupIssues({ registry, membership }: IssueContext, members: readonly Member[]): DetectedIssue[] {
-  const failures = members.flatMap(({ peer, name: host }) =>
+  const all = members.flatMap(({ peer, name: host }) =>
     (membership.view(peer).report?.instances?.instances ?? []).flatMap(({ uuid, backupError: error }) => {
       const instance = registry.instances.get(uuid);
       if (error === undefined || instance?.host !== peer) return [];
-      return [{ uuid, name: instance.name, isVm: INSTANCE_KINDS[instance.kind].isVm, host, error }];
+      const { name, kind, deleting = false } = instance;
+      return [{ uuid, name, isVm: INSTANCE_KINDS[kind].isVm, host, error, isFinal: deleting }];
     }),
   );
+  const failures = all.filter(({ isFinal }) => !isFinal);
   const others = failures.filter(({ isVm }) => !isVm);
   const shared = others.length > SEPARATE_BACKUP_FAILURES_MAX ? others : [];
   const common = {
@@ -127,6 +129,17 @@ function backupIssues({ registry, membership }: IssueContext, members: readonly 
     remedy: "Fix the cause. To see the backups that exist:",
   } as const;
   return [
+    ...all
+      .filter(({ isFinal }) => isFinal)
+      .map(({ uuid, name, host, error }) => ({
+        ...common,
+        subject: name,
+        hosts: [host],
+        summary: `The final backup of instance ${name} on ${host} failed: ${error}`,
+        meaning: "Its deletion waits for that backup. Its host tries again every minute.",
+        remedy: "Fix the cause, or delete the instance and lose its data:",
+        command: `muster instances delete ${cliNameOrId(name, uuid)} --no-backup`,
+      })),
     ...failures
       .filter(({ isVm }) => isVm || shared.length === 0)
       .map(({ uuid, name, isVm, host, error }) => ({

@@ -1,6 +1,6 @@
 /**
  * How a route that can destroy data, or interrupt a workload, is handled. docs/reference/DATA-LOSS.md explains the classes to users.
- * `requested`: the loss is what the caller asks for. `guarded`: a loss can be a side effect, which is refused without `force`. `foreign`: a
+ * `requested`: the loss is what the caller asks for. `guarded`: a side effect, or the removal of a disk, is refused without `force`. `foreign`: a
  * foreign API implies the loss, so a backup or the former files are kept.
  */
 export type Risk = "requested" | "guarded" | "foreign";
@@ -38,7 +38,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/settings/rollback", "guarded"],
   ["POST /muster/v1/manifest/apply", "guarded"],
   ["PATCH /muster/v1/instances/:instance", "guarded"],
-  ["DELETE /muster/v1/instances/:instance", "requested"],
+  ["DELETE /muster/v1/instances/:instance", "guarded"],
   ["POST /muster/v1/instances/:instance/stop", "requested"],
   ["POST /muster/v1/instances/:instance/restart", "requested"],
   ["POST /muster/v1/instances/:instance/move", "requested"],
@@ -49,14 +49,14 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/instances/:instance/restore-retained", "requested"],
   ["POST /muster/v1/instances/:instance/reinstall", "guarded"],
   ["DELETE /muster/v1/instance-backups/:backup", "requested"],
-  ["POST /muster/v1/instances/:instance/rebuild", "requested"],
+  ["POST /muster/v1/instances/:instance/rebuild", "guarded"],
   ["POST /muster/v1/instances/:instance/replica", "requested"],
   ["PATCH /muster/v1/elastic-clusters/:id", "guarded"],
   ["POST /muster/v1/elastic-clusters/:id/rollback", "guarded"],
-  ["DELETE /muster/v1/elastic-clusters/:id", "requested"],
-  ["POST /muster/v1/elastic-clusters/:id/resize", "requested"],
+  ["DELETE /muster/v1/elastic-clusters/:id", "guarded"],
+  ["POST /muster/v1/elastic-clusters/:id/resize", "guarded"],
   ["POST /muster/v1/elastic-clusters/:id/restart", "requested"],
-  ["POST /muster/v1/elastic-clusters/:id/recover", "requested"],
+  ["POST /muster/v1/elastic-clusters/:id/recover", "guarded"],
   ["DELETE /muster/v1/tasks/:task", "requested"],
   ["POST /muster/v1/runs/:run/stop", "requested"],
 
@@ -84,7 +84,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /2/instances/:instance/replace-disks", "requested"],
   ["PUT /2/instances/:instance/failover", "requested"],
   ["PUT /2/instances/:instance/migrate", "requested"],
-  ["POST /2/instances/:instance/reinstall", "guarded"],
+  ["POST /2/instances/:instance/reinstall", "requested"],
   ["PUT /2/instances/:instance/export", "requested"],
   ["POST /2/instances/:instance/recreate-disks", "requested"],
 

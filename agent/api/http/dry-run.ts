@@ -112,7 +112,12 @@ export function registerDryRuns(app: FastifyInstance): void {
 
 /** Sends a dry run's predicted losses as text, so that the route's own response schema does not apply. */
 export function sendLosses(reply: FastifyReply, report: Losses): FastifyReply {
-  return reply.code(200).type("application/json").send(JSON.stringify(report));
+  const isGuarded = riskOf(reply.request) === "guarded";
+  const losses = report.losses.map((loss) => ({ ...loss, needs_force: isGuarded && loss.needs_force }));
+  return reply
+    .code(200)
+    .type("application/json")
+    .send(JSON.stringify({ ...report, losses }));
 }
 
 function riskOf({ method, routeOptions }: FastifyRequest): Risk | undefined {

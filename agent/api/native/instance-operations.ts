@@ -1,6 +1,7 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 
-import { refusedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
+import { waiveFinalBackup } from "#shared/instances/disk-removal.ts";
+import { commands, refusedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
 import { planOnLeader, type PlacementRequest } from "#shared/instances/leader-placement-steps.ts";
 import { canMigrate } from "#shared/instances/move-plans.ts";
 import {
@@ -60,9 +61,12 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
   route("DELETE /instances/:instance", WRITE)
     .describe("deleteInstance", "Delete an instance and its disks")
     .handle((request, reply) =>
-      submit(request, reply, "OP_INSTANCE_REMOVE", (one) =>
-        deleteInstance(queries, one, { force: request.query.force ?? false }),
-      ),
+      submit(request, reply, "OP_INSTANCE_REMOVE", (one) => {
+        const { force = false, backup = true } = request.query;
+        const plan = deleteInstance(queries, one, { force });
+        if (backup || plan.host === null) return plan;
+        return { ...plan, steps: [commands(waiveFinalBackup(one)), ...plan.steps] };
+      }),
     );
 
   route("POST /instances/:instance/start", OPERATE)

@@ -21,7 +21,7 @@ import { printError } from "#agent/cli/output/terminal-output.ts";
 import { GanetiObjects } from "#shared/contract/ganeti-responses.ts";
 import { DISK_TEMPLATE_NAMES, type Usage, type UsageOfInstance } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
-import { nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
+import { forcedIf, nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
 import { instanceStatusWord } from "#shared/contract/status-words.ts";
 import type { InstanceDetail, InstanceSummary } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
@@ -163,19 +163,31 @@ export function instanceCommands(program: Command): void {
       print(options, job, () => `stopped instance ${escapeControls(instance)}`);
     });
 
-  clientCommand(instances, "delete", "stop an instance, and remove it with its disks")
+  clientCommand(instances, "delete", "stop an instance, take a final backup, and remove it with its disks")
     .argument("<instance>", INSTANCE_HELP)
-    .option("--force", "delete the instance even if its host is unreachable; its data stays on that host")
-    .action(async (instance: string, options: ForceOptions) => {
-      const { force } = options;
+    .option(
+      "--force",
+      "delete it even if it has disks, or its host is unreachable; that host then keeps its data",
+    )
+    .option("--no-backup", "skip the final backup; the data since the last backup is lost permanently")
+    .action(async (instance: string, options: ForceOptions & { readonly backup: boolean }) => {
+      const { force, yes, backup } = options;
       const target = await targetOf(options);
       const { name, uuid, host, status } = await fetchInstance(target, instance);
       if (isHostDown(status) && !force)
         throw new CliError(
           `the instance's host ${escapeControls(host ?? "")} is unreachable; use --force to delete the instance anyway`,
         );
-      const request = nativeRequest("DELETE /instances/:instance", { instance: uuid, query: { force } });
-      const job = await runRiskyOperation(target, options, request);
+      const request = nativeRequest("DELETE /instances/:instance", {
+        instance: uuid,
+        query: backup ? {} : { backup },
+      });
+      // The dry run of an instance whose host is down needs force too.
+      const isAccepted = await reviewLosses(target, options, {
+        ...forcedIf(force === true, request),
+        force: yes,
+      });
+      const job = await runJob(target, forcedIf(isAccepted || force === true, request));
       print(options, job, () => `deleted instance ${escapeControls(name)}`);
     });
 
@@ -186,20 +198,25 @@ export function instanceCommands(program: Command): void {
   )
     .argument("<instance>", INSTANCE_HELP)
     .option("--to <host>", "destination host (default: the host with the most free capacity)")
-    .action(async (instance: string, options: ConnectionOptions & { readonly to?: string }) => {
-      const { to } = options;
+    .option("--force", "accept that the lost disks are given up")
+    .action(async (instance: string, options: ForceOptions & { readonly to?: string }) => {
+      const { to, force } = options;
       const target = await targetOf(options);
       const request = nativeRequest("POST /instances/:instance/rebuild", { instance, body: { to } });
       const { status, state: desired } = await fetchInstance(target, instance);
       if (status === "running")
         throw new CliError(`instance ${instance} is running, so it has no lost disks to rebuild`);
-      await reviewLosses(target, options, request);
+      // A refusal by the API would come after the stop.
+      if (!(await reviewLosses(target, options, { ...request, force: force ?? options.yes })))
+        throw new CliError(
+          `this would replace the lost disks of ${instance} with empty ones; use --force to confirm`,
+        );
       // The stop job fails because of the missing disks, but still stops the instance.
       if (desired === "up")
         await runJob(target, nativeRequest("POST /instances/:instance/stop", { instance })).catch(
           () => undefined,
         );
-      const job = await runJob(target, request);
+      const job = await runJob(target, forcedIf(true, request));
       if (desired === "up")
         await runJob(target, nativeRequest("POST /instances/:instance/start", { instance }));
       const location = await locationText(target, instance);

@@ -225,6 +225,7 @@ export function scalingGroupCommands(program: Command): void {
   clientCommand(scalingGroups, "resize", "change the number of instances in a scaling group")
     .argument("<group>", GROUP_HELP)
     .argument("<size>", "desired number of instances", size)
+    .option("--force", "accept that the surplus instances are deleted with their disks")
     .action((group: string, count: number, options: ConnectionOptions) =>
       runAction(
         nativeRequest("POST /elastic-clusters/:id/resize", { id: group, body: { size: count } }),
@@ -244,6 +245,7 @@ export function scalingGroupCommands(program: Command): void {
 
   clientCommand(scalingGroups, "recover", "replace failed instances and create missing ones")
     .argument("<group>", GROUP_HELP)
+    .option("--force", FORCE_HELP)
     .action((group: string, options: ConnectionOptions) =>
       runAction(nativeRequest("POST /elastic-clusters/:id/recover", { id: group }), options),
     );
@@ -259,7 +261,7 @@ export function scalingGroupCommands(program: Command): void {
         throw new CliError(
           `this would delete scaling group ${name} with its instances (${count}) and their disks; use --force to confirm`,
         );
-      await run(target, request);
+      await run(target, forcedIf(true, request));
       print(options, { deleted: name }, () => `deleted scaling group ${escapeControls(name)}`);
     });
 }

@@ -24,6 +24,12 @@ export const diskFileOf = (index: number): string => `disk${index}.qcow2`;
 
 export const SETTINGS_FILE = "settings.json";
 
+/** What is backed up: an instance's record, or for a final backup, the instance with the disks that it had before. */
+export interface Subject {
+  readonly instance: Instance;
+  readonly record: Instance;
+}
+
 /** The files with an instance's disks, and its state when they were copied. */
 export interface CapturedDisks {
   readonly files: readonly string[];

@@ -29,6 +29,8 @@ interface Deps {
   /** Returns the time of an instance's newest scheduled backup in the store. */
   readonly newestOf: (uuid: string, signal: AbortSignal) => Promise<number | null>;
   readonly backUp: (instance: Instance, signal: AbortSignal) => Promise<{ readonly at: number }>;
+  /** Returns why an instance's disks still wait for their final backup. */
+  readonly finalErrorOf: (uuid: string) => string | undefined;
   /** Deletes expired backups, including those of instances that have been deleted or moved. */
   readonly prune: (signal: AbortSignal) => Promise<void>;
   /** Whether backups and their expiry must wait. */
@@ -80,7 +82,9 @@ export class BackupSchedule implements AsyncDisposable {
 
   /** Returns the fields of an instance's report from which status knows about its backups. */
   reportFor(uuid: string): Pick<InstanceReport, "newestBackupAt" | "backupError"> {
-    const [newestMs, backupError] = [this.#known.get(uuid)?.newestMs, this.errorOf(uuid)];
+    const newestMs = this.#known.get(uuid)?.newestMs;
+    const isDeleted = this.#deps.registry.state.instances.get(uuid)?.deleting;
+    const backupError = isDeleted ? this.#deps.finalErrorOf(uuid) : this.errorOf(uuid);
     return {
       // The time comes from the store, and an invalid one would keep the host from reporting anything.
       ...(newestMs !== undefined && {

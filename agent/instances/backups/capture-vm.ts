@@ -9,7 +9,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { GuestState } from "#shared/model/instance-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { diskFileOf, makeStaging, unlessChanged, type CapturedDisks } from "./backup-files.ts";
+import { diskFileOf, makeStaging, unlessChanged, type CapturedDisks, type Subject } from "./backup-files.ts";
 
 const QUORUM_TIMEOUT_MS = 5000;
 
@@ -22,25 +22,26 @@ export interface CaptureDeps {
 /** Writes a VM's disks into a private directory. */
 export async function captureVm(
   deps: CaptureDeps,
-  instance: Instance,
+  subject: Subject,
   into: string,
   options: SnapshotOptions,
 ): Promise<CapturedDisks> {
-  const guest = await captureDisks(deps, instance, into, options);
-  return { files: instance.disks.map((_, index) => diskFileOf(index)), guest };
+  const guest = await captureDisks(deps, subject, into, options);
+  return { files: subject.instance.disks.map((_, index) => diskFileOf(index)), guest };
 }
 
 async function captureDisks(
   deps: CaptureDeps,
-  instance: Instance,
+  subject: Subject,
   into: string,
   options: SnapshotOptions,
 ): Promise<GuestState> {
+  const { instance } = subject;
   const status = await deps.driver.inspect(instance.uuid);
   if (status.state === "up") return captureRunning(deps, instance, into, options);
   if (instance.wanted === "up" && !(status.state === "ended" && status.well))
     throw new Error("the VM is neither running nor stopped; stop it, or wait until it runs");
-  await captureStopped(deps, instance, into, options.signal);
+  await captureStopped(deps, subject, into, options.signal);
   return "stopped";
 }
 
@@ -63,12 +64,12 @@ async function captureRunning(
 /** A stopped VM starts only after its record has changed, so an unchanged record proves that the copy is consistent. */
 async function captureStopped(
   { registry, storage }: CaptureDeps,
-  instance: Instance,
+  { instance, record }: Subject,
   into: string,
   stopped: AbortSignal,
 ): Promise<void> {
   await using raw = await makeStaging(storage.directoryOf(instance), 0o700);
-  await unlessChanged(registry, instance, stopped, async (signal) => {
+  await unlessChanged(registry, record, stopped, async (signal) => {
     await storage.linkRawDisks(instance, raw.path, signal);
     await compress(instance, raw.path, into, signal);
     await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });

@@ -10,7 +10,7 @@ import type { InstanceStorage } from "#agent/instances/storage/instance-storage.
 import type { Registry } from "#agent/ports/registry.ts";
 import type { GuestState } from "#shared/model/instance-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { unlessChanged, type CapturedDisks } from "./backup-files.ts";
+import { unlessChanged, type CapturedDisks, type Subject } from "./backup-files.ts";
 import { DiskCopy } from "./disk-copy.ts";
 import { compress, DISKS_ARCHIVE, HOME_ARCHIVE } from "./volume-archives.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
@@ -36,7 +36,7 @@ interface Options extends Pick<SnapshotOptions, "signal" | "appendLog" | "addNot
 /** Writes an instance's disks and directory into a private directory, and returns the files. */
 export async function captureVolumes(
   deps: VolumeCaptureDeps,
-  instance: Instance,
+  { instance, record }: Subject,
   into: string,
   given: Options,
 ): Promise<CapturedDisks> {
@@ -48,7 +48,7 @@ export async function captureVolumes(
   for (const [index, { path }] of paths.disks.entries())
     copies.push(opened.use(await DiskCopy.open(path, rawFileOf(raw, String(index)))));
   const home = new WorkloadPath(into).below("home.tar");
-  const guest = await unlessChanged(deps.registry, instance, signal, async (guarded) => {
+  const guest = await unlessChanged(deps.registry, record, signal, async (guarded) => {
     const options = { ...given, signal: guarded };
     const catchUp = await prepare(deps, instance, copies, options);
     await using file = await home.open("create");

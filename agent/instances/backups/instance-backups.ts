@@ -35,9 +35,12 @@ import {
   removeStaging,
   SETTINGS_FILE,
   whileSpaceLasts,
+  type Subject,
 } from "./backup-files.ts";
 import { BackupSchedule } from "./backup-schedule.ts";
 import { captureVm, type CaptureDeps } from "./capture-vm.ts";
+import { FinalBackups } from "./final-backups.ts";
+import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { restoreDisks, type RestoreDeps } from "./restore-disks.ts";
 import { captureVolumes, type VolumeCaptureDeps } from "./capture-volumes.ts";
 import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
@@ -57,6 +60,7 @@ type Deps = CaptureDeps &
   Omit<VolumeCaptureDeps, "whileUndisturbed"> &
   RestoreDeps & {
     readonly registry: Registry;
+    readonly storage: Pick<InstanceStorage, "beforeRemoval" | "markBackedUp">;
     readonly transport: FileTransport;
     readonly clock: Clock;
     readonly log: Log;
@@ -67,12 +71,17 @@ type Deps = CaptureDeps &
 
 type Setting = BackupStoreSetting & { readonly dataDir: string };
 type Store = BackupStore<InstanceBackup>;
-type Request = Omit<SnapshotOptions, "onProgress"> & Pick<InstanceBackup, "job">;
+type Request = Omit<SnapshotOptions, "onProgress"> &
+  Pick<InstanceBackup, "job"> &
+  Pick<VolumeCaptureDeps, "whileUndisturbed">;
+
+const UNLOGGED = { job: null, appendLog: () => undefined, addNote: () => undefined };
 
 /** Backs up this host's instances to the backup store, and restores them. */
 export class InstanceBackups implements AsyncDisposable {
   readonly mesh: MeshBackups<InstanceBackup>;
   readonly schedule: BackupSchedule;
+  readonly final: FinalBackups;
   readonly #deps: Deps;
   readonly #queue = new PQueue({ concurrency: CONCURRENT_BACKUPS_MAX });
   /** By instance, the removal of what the previous agent run has left. */
@@ -93,6 +102,10 @@ export class InstanceBackups implements AsyncDisposable {
       // Peers can list an S3 bucket themselves, so a host without disks does not list it for them.
       listsForPeers: () => this.#setting.bucket === undefined || this.#localInstances.length > 0,
     });
+    this.final = new FinalBackups({
+      ...deps,
+      backUp: (instance, record, signal) => this.#backUpFinally({ instance, record }, signal),
+    });
     this.schedule = new BackupSchedule({
       ...deps,
       self: deps.transport.self,
@@ -100,8 +113,8 @@ export class InstanceBackups implements AsyncDisposable {
         const backups = (await this.#scheduled(await this.#store, signal)).get(uuid);
         return newestUsableBackup(deps.registry.state, backups ?? [])?.at ?? null;
       },
-      backUp: (instance, signal) =>
-        this.#backUp(instance, { job: null, signal, appendLog: () => undefined, addNote: () => undefined }),
+      backUp: (instance, signal) => this.#backUp(instance, { ...UNLOGGED, signal }),
+      finalErrorOf: (uuid) => this.final.errorOf(uuid),
       isPaused: () => this.#setting.isProvisional === true,
       prune: (signal) => this.#pruneOwn(signal),
     });
@@ -218,14 +231,28 @@ export class InstanceBackups implements AsyncDisposable {
     }
   }
 
-  #backUp(instance: Instance, request: Request): Promise<InstanceBackup> {
-    return this.#queue.add(() => this.#stageAndSave(instance, request));
+  #backUp(instance: Instance, request: Omit<Request, "whileUndisturbed">): Promise<InstanceBackup> {
+    const whileUndisturbed = this.#whileUndisturbed.bind(this);
+    return this.#queue.add(() =>
+      this.#stageAndSave({ instance, record: instance }, { ...request, whileUndisturbed }),
+    );
+  }
+
+  /** Runs within the instance's reconciler. A final backup expires like a scheduled one. */
+  async #backUpFinally(subject: Subject, signal: AbortSignal): Promise<void> {
+    const { uuid, kind } = subject.instance;
+    if (this.#setting.isProvisional === true)
+      throw new Error("this host does not have the cluster's settings yet");
+    // A VM's snapshots must not overlap. Any other backup ends with the change of the record.
+    if (INSTANCE_KINDS[kind].isVm) await this.schedule.interrupt(uuid, signal);
+    await this.#stageAndSave(subject, { ...UNLOGGED, signal, whileUndisturbed: (_uuid, work) => work() });
   }
 
   async #stageAndSave(
-    instance: Instance,
-    { job, signal, appendLog, addNote }: Request,
+    subject: Subject,
+    { job, signal, appendLog, addNote, whileUndisturbed }: Request,
   ): Promise<InstanceBackup> {
+    const { instance } = subject;
     const { registry, transport, clock, log, storage } = this.#deps;
     const { uuid, name } = instance;
     signal.throwIfAborted();
@@ -248,7 +275,7 @@ export class InstanceBackups implements AsyncDisposable {
     const { path: directory } = staging;
     const staged = await whileSpaceLasts(home, signal, async (guarded) => {
       const options = { signal: guarded, appendLog, addNote, onProgress: progressLogger(clock, appendLog) };
-      const { files, ...contents } = await this.#capture(instance, directory, options);
+      const { files, ...contents } = await this.#capture(subject, directory, options, whileUndisturbed);
       const plain: NewBackup<InstanceBackup> = { directory, files, manifest: { ...origin, ...contents } };
       return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, guarded);
     });
@@ -265,14 +292,20 @@ export class InstanceBackups implements AsyncDisposable {
   }
 
   /** Writes an instance's disks and settings into a private directory. Returns the files, and their part of the manifest. */
-  async #capture(instance: Instance, into: string, options: SnapshotOptions) {
+  async #capture(
+    subject: Subject,
+    into: string,
+    options: SnapshotOptions,
+    whileUndisturbed: Request["whileUndisturbed"],
+  ) {
+    const { instance } = subject;
     const { kind, disks } = instance;
     const { isVm } = INSTANCE_KINDS[kind];
-    const deps = { ...this.#deps, whileUndisturbed: this.#whileUndisturbed.bind(this) };
+    const deps = { ...this.#deps, whileUndisturbed };
     const group = groupNodeOf(deps.registry.state, instance.uuid)?.cluster;
     const { files, guest } = isVm
-      ? await captureVm(deps, instance, into, options)
-      : await captureVolumes(deps, instance, into, { ...options, pauseS: this.#pauseS });
+      ? await captureVm(deps, subject, into, options)
+      : await captureVolumes(deps, subject, into, { ...options, pauseS: this.#pauseS });
     await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify(settingsForBackup(instance)));
     return {
       files: [...files, SETTINGS_FILE],

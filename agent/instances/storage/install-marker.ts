@@ -1,15 +1,32 @@
 import { join } from "node:path";
 
+import { Type, type Static } from "typebox";
+
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
+import { lazyValidator } from "#shared/lib/lazy-validator.ts";
+import { INSTANCE_FIELDS, type Instance } from "#shared/registry/records/instance.ts";
 
-/** Marker file with the disks' installation number (see `Instance`), then one line per created disk. */
+/** Marker file with the disks' installation number (see `Instance`), one line per created disk, and a `Layout`. */
 export const INSTALL_MARKER = "installed";
+
+/** What a final backup must know about the disks after the instance's record has changed. */
+const Layout = Type.Object({
+  system: Type.Optional(INSTANCE_FIELDS.system),
+  disks: INSTANCE_FIELDS.disks,
+  /** Set from a final backup until the disks are next made to match the record, which precedes any start. */
+  isBackedUp: Type.Optional(Type.Literal(true)),
+});
+type Layout = Static<typeof Layout>;
+const layoutValidator = lazyValidator(Layout);
 
 export interface InstallMarker {
   readonly installed: number;
   readonly disks: ReadonlySet<string>;
+  /** Absent if an agent before 0.7 wrote the marker. */
+  readonly layout?: Layout;
 }
 
 export async function readMarker(directory: string): Promise<InstallMarker | null> {
@@ -18,21 +35,33 @@ export async function readMarker(directory: string): Promise<InstallMarker | nul
     .readText()
     .catch(() => null);
   if (text === null) return null;
-  const [installed, ...disks] = text.trimEnd().split("\n");
-  return { installed: Number(installed), disks: new Set(disks) };
+  const [installed, ...lines] = text.trimEnd().split("\n");
+  const layout = lines.at(-1)?.startsWith("{") ? tryParseJson(lines.pop() ?? "") : null;
+  return {
+    installed: Number(installed),
+    disks: new Set(lines),
+    ...(layoutValidator.Check(layout) && { layout }),
+  };
 }
 
 export async function writeMarker(
   directory: string,
-  { disks, installed }: Pick<Instance, "disks" | "installed">,
+  { disks, installed, system }: Pick<Instance, "disks" | "installed"> & Partial<Pick<Instance, "system">>,
   before: InstallMarker | null,
 ): Promise<void> {
-  const newest = Math.max(before?.installed ?? 0, installed);
-  const isSame =
-    before?.installed === newest &&
-    before.disks.size === disks.length &&
-    disks.every(({ uuid }) => before.disks.has(uuid));
-  if (isSame) return;
-  const lines = [newest, ...disks.map(({ uuid }) => uuid)];
-  await writeFileAtomic(join(directory, INSTALL_MARKER), lines.map((line) => `${line}\n`).join(""), 0o600);
+  const marker = {
+    installed: Math.max(before?.installed ?? 0, installed),
+    disks: new Set(disks.map(({ uuid }) => uuid)),
+    ...(disks.length > 0 && { layout: { ...(system !== undefined && { system }), disks: [...disks] } }),
+  };
+  if (before === null || textOf(before) !== textOf(marker)) await storeMarker(directory, marker);
+}
+
+export function storeMarker(directory: string, marker: InstallMarker): Promise<void> {
+  return writeFileAtomic(join(directory, INSTALL_MARKER), textOf(marker), 0o600);
+}
+
+function textOf({ installed, disks, layout }: InstallMarker): string {
+  const lines = [installed, ...disks, ...(layout === undefined ? [] : [canonicalJson(layout)])];
+  return lines.map((line) => `${line}\n`).join("");
 }

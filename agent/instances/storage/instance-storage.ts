@@ -31,7 +31,13 @@ import {
 } from "./disks/retired-disks.ts";
 import type { DiskStore, DiskOwner } from "./disks/disk-store-interface.ts";
 import { requirePlainUuid } from "#agent/instances/path-component-validation.ts";
-import { INSTALL_MARKER, readMarker, writeMarker, type InstallMarker } from "./install-marker.ts";
+import {
+  INSTALL_MARKER,
+  readMarker,
+  storeMarker,
+  writeMarker,
+  type InstallMarker,
+} from "./install-marker.ts";
 import { withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 const MIB = 1024 * 1024;
@@ -44,7 +50,7 @@ type InstanceRef = Pick<Instance, "uuid" | "diskTemplate" | "diskFormat">;
 /** Retired files can be listed only if the instance has a name and a kind. */
 type StoredInstance = InstanceRef &
   Pick<Instance, "disks" | "installed" | "made"> &
-  Partial<Pick<Instance, "name" | "kind">>;
+  Partial<Pick<Instance, "name" | "kind" | "system">>;
 
 interface Options {
   /** Directory for instances stored only on this host. */
@@ -130,6 +136,44 @@ export class InstanceStorage {
       );
     }
     return this.#reconcileDisks(instance, null, false, confirm);
+  }
+
+  /**
+   * Describes an instance with the disks that this host has, if deleting it or `ensure` would remove one of them. Returns
+   * null otherwise, and once they are backed up.
+   */
+  async beforeRemoval(
+    instance: Instance,
+    { isRunning }: { readonly isRunning: boolean },
+  ): Promise<Instance | null> {
+    const owner = this.#ownerOf(instance);
+    const marker = await readMarker(owner.directory);
+    if (marker === null || marker.layout?.isBackedUp) return null;
+    const isReinstalled = !isRunning && marker.installed < instance.installed;
+    const [replaced] = isReinstalled ? withoutVolumes(instance.disks) : [];
+    const kept = instance.deleting ? [] : instance.disks.filter((disk) => disk !== replaced);
+    const isRemoved = (uuid: string): boolean => !kept.some((disk) => disk.uuid === uuid);
+    if (!marker.disks.values().some(isRemoved)) return null;
+    const sizes = new Map([...(await RAW_FILES.list(owner)), ...(await this.#storeOf(instance).list(owner))]);
+    const described = [...(marker.layout?.disks ?? []), ...instance.disks];
+    const disks = [...marker.disks].flatMap((uuid) => {
+      const size = sizes.get(uuid);
+      return size === undefined
+        ? []
+        : (described.find((one) => one.uuid === uuid) ?? { uuid, name: null, size });
+    });
+    if (!disks.some(({ uuid }) => isRemoved(uuid))) return null;
+    // A container becomes diskless with the loss of its last volume.
+    const diskTemplate = DISK_TEMPLATES[instance.diskTemplate].hasDisks ? instance.diskTemplate : "file";
+    return { ...instance, system: marker.layout?.system ?? instance.system, disks, diskTemplate };
+  }
+
+  /** Records that a stopped instance has its final backup, so that no half-removed state is backed up after a crash. */
+  async markBackedUp(instance: InstanceRef): Promise<void> {
+    const directory = this.directoryOf(instance);
+    const marker = await readMarker(directory);
+    if (marker === null) return;
+    await storeMarker(directory, { ...marker, layout: { disks: [], ...marker.layout, isBackedUp: true } });
   }
 
   /** Moves all files of an instance aside, before `remove` would delete them. */

@@ -46,7 +46,12 @@ import { InstanceBackup } from "#shared/model/instance-backups.ts";
 const InstanceParams = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
 const DeleteQuery = Type.Object({
   force: Type.Optional(
-    Type.Boolean({ description: "Delete it even if its host is down. Its files then stay there." }),
+    Type.Boolean({
+      description: "Delete it even if it has disks, or its host is down. In that case, its files stay there.",
+    }),
+  ),
+  backup: Type.Optional(
+    Type.Boolean({ description: "Whether its disks get a final backup. Default: true." }),
   ),
 });
 /** A console session id: the host's peer id, a dot, and the host-local id. */
@@ -82,7 +87,7 @@ export const INSTANCE_ROUTES = {
   "POST /instances/:instance/reinstall": { ...started, querystring: ForceQuery, body: ReinstallRequest },
   "POST /instances/:instance/grow": { ...started, body: GrowRequest },
   "POST /instances/:instance/export": { ...started, body: ExportRequest },
-  "POST /instances/:instance/rebuild": { ...started, body: DestinationRequest },
+  "POST /instances/:instance/rebuild": { ...started, querystring: ForceQuery, body: DestinationRequest },
   "POST /instances/:instance/replica": { ...started, body: ReplicaRequest },
   "POST /instance-imports": { body: ImportRequest, response: { 202: StartedJob } },
   "GET /instance-backups": { response: { 200: InstanceBackupList } },

@@ -28,9 +28,9 @@ export const SCALING_GROUP_ROUTES = {
     response: { 200: AppliedManifest },
   },
   "POST /elastic-clusters/:id/rollback": { ...started, querystring: ForceQuery, body: RollbackRequest },
-  "POST /elastic-clusters/:id/resize": { ...started, body: ResizeRequest },
+  "POST /elastic-clusters/:id/resize": { ...started, querystring: ForceQuery, body: ResizeRequest },
   "POST /elastic-clusters/:id/start": { body: StartRequest, response: { 202: StartedJob } },
   "POST /elastic-clusters/:id/restart": started,
-  "POST /elastic-clusters/:id/recover": started,
-  "DELETE /elastic-clusters/:id": started,
+  "POST /elastic-clusters/:id/recover": { ...started, querystring: ForceQuery },
+  "DELETE /elastic-clusters/:id": { ...started, querystring: ForceQuery },
 };

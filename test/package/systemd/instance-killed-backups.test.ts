@@ -20,7 +20,7 @@ const LONG = { timeout: 90_000, interval: 500 };
 const writer = (name: string, file: string) => [
   "sh",
   "-c",
-  `: writer-${name}; while :; do echo x >${file}; done`,
+  `: writer-${name}; while :; do echo x >${file}; usleep 20000 2>&- || sleep 0.02; done`,
 ];
 const MANIFEST = {
   images: { script: { command: writer("program", "count") } },
@@ -68,15 +68,16 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
   describe.each(["container", "program"])("of a %s", (name) => {
     test.each(Object.entries(FAULTS))("lets it write again if %s", async (what, fault) => {
       const before = await countBackups(name);
-      const [job = "", seconds] = (
+      const [seconds, ...result] = (
         await run(`
         within() { end=$((SECONDS + $1)); until eval "$2"; do [ $SECONDS -lt $end ] || { echo "never: $2"; exit 1; }; done; }
         agent=$(systemctl show --value --property=MainPID muster)
-        writer=$(pgrep --newest --full '^[^ ]*sh -c : writer-${name}')
+        writer=$(pgrep --oldest --full '^[^ ]*sh -c : writer-${name}')
+        trap 'kill -CONT $agent || true' EXIT
         writes() { grep ^syscw /proc/$writer/io; }
         is_paused() { count=$(writes); sleep 0.3; grep -q '^State:.[DT]' /proc/$writer/status && [ "$count" = "$(writes)" ]; }
-        muster instances snapshot ${name} --no-wait --json >/srv/job &
-        within 60 'pause=$(pgrep --full "^/usr/lib/muster/node [^ ]*pause-writes")'
+        muster instances snapshot ${name} >/srv/result 2>&1 &
+        within 20 'pause=$(pgrep --full "^/usr/lib/muster/node [^ ]*pause-writes")'
         kill -STOP $agent
         unit=$(ps -o unit= $pause)
         within 20 is_paused
@@ -84,17 +85,15 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
         began=$SECONDS
         within 15 '[ "$count" != "$(writes)" ]'
         kill -CONT $agent 2>/dev/null || true
-        wait; grep -o '[0-9]\\+' /srv/job | head -1; echo $((SECONDS - began))`)
+        echo $((SECONDS - began)); wait; cat /srv/result`)
       ).split("\n");
       console.log(`${name}, ${what}: writes again after ${seconds} s`);
-      const ended = () => run(`muster jobs wait ${job} 2>&1 || true`);
       if (what.startsWith("the agent,")) {
         // The restarted agent repeats the job's task, with a pause of its own.
         await expect.poll(() => countBackups(name).catch(() => 0), LONG).toBe(before + 1);
-        await ended();
         return;
       }
-      expect(await ended()).toContain("cannot take the snapshot");
+      expect(result.join()).toContain("cannot take the snapshot");
       expect(await countBackups(name)).toBe(before);
     });
 

@@ -44,6 +44,7 @@ async function startSchedule(deps: ReturnType<typeof setUp>, newestMs: number | 
   const schedule = new BackupSchedule({
     ...deps,
     newestOf: async () => newestMs,
+    finalErrorOf: () => undefined,
     isPaused: () => false,
     prune: async () => undefined,
     backUp: async ({ uuid }) => {
