@@ -8,6 +8,8 @@ export const IMAGES_OPT_IN_FILE = "/etc/muster/allow-images";
 export const IMAGE_MOUNT_POINT = "/run/image";
 /** Size of the chunks in which image files travel. In base64, one fits into an HTTP body or a mesh frame. */
 export const IMAGE_CHUNK_BYTES = 512 * 1024;
+/** The space that the images of each deployer may take. */
+export const DEPLOYER_IMAGES_MB_DEFAULT = 20_480;
 
 /** Leaves space for `+VERSION` in the 64 characters of an instance's image. */
 export const IMAGE_NAME = "[A-Za-z0-9](?:[A-Za-z0-9._-]{0,52}[A-Za-z0-9])?";

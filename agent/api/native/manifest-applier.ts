@@ -18,6 +18,7 @@ import { APPLY_OPERATION, applyJobSpec, isApplying, planManifest } from "#shared
 import { isSame } from "#shared/manifest/section.ts";
 import { configurationLosses } from "#shared/planner/configuration-losses.ts";
 
+import { requireImageSpace } from "./deployer-image-space.ts";
 import { requireCertificate } from "./https-certificates.ts";
 import { missingFiles, requireFiles } from "./images.ts";
 import type { NativeDeps } from "./native-deps.ts";
@@ -100,6 +101,8 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
   });
   const draft = await runTimeSliced(steps, clock);
   requireJobFits(applyJobSpec(draft));
+  const { deployer } = draft.options;
+  if (deployer && newImagesOf(draft).length > 0) await requireImageSpace(deps, draft.state, deployer);
   const former = new Map(sitesOf(draft.before.registry).map(({ id, https }) => [id, https]));
   for (const { id, name, https, target } of sitesOf(draft.state))
     if (!isSame(https, former.get(id)))

@@ -1,4 +1,5 @@
 import { Loop } from "#agent/lib/clock/loop.ts";
+import type { ImageFileSizes } from "#agent/lib/image-file-sizes.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -6,6 +7,7 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { findReferences, imagesOfBackups } from "#shared/instances/image-and-secret-references.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { InstanceBackup } from "#shared/model/instance-backups.ts";
+import { checksumsOf, versionsByDeployer, type FileSizes } from "#shared/registry/deployers/image-space.ts";
 import {
   CROWDED_VERSIONS,
   expiredImageVersions,
@@ -27,6 +29,8 @@ interface Deps {
     readonly backups: readonly Omit<InstanceBackup, "files">[];
     readonly unreached: readonly string[];
   }>;
+  /** Without it, no version is removed for its deployer's space. */
+  readonly fileSizes?: Pick<ImageFileSizes, "of">;
   readonly clock: Clock;
   readonly log: Log;
 }
@@ -54,22 +58,29 @@ export class ImageRetention implements Disposable {
     this.#loop[Symbol.dispose]();
   }
 
-  #expired(backedUp?: ReadonlySet<string>): string[] {
-    const { registry, membership, self } = this.#deps;
+  get #isActive(): boolean {
+    const { registry, self } = this.#deps;
+    return registry.status().leader === self && hasImageRetention(registry.state);
+  }
+
+  #expired(sizes?: FileSizes, backedUp?: ReadonlySet<string>): string[] {
+    const { registry, membership } = this.#deps;
     const { state } = registry;
-    if (registry.status().leader !== self || !hasImageRetention(state)) return [];
+    if (!this.#isActive) return [];
     // Finding the references reads all instances, which most clusters can skip.
-    if (expiredImageVersions(state, new Map()).length === 0) return [];
+    if (expiredImageVersions(state, new Map(), backedUp, sizes).length === 0) return [];
     // A host's exports are known only from its report.
     const isUnknown = (peer: MemberId): boolean =>
       membership.view(peer).report === null && state.members.get(peer)?.failedAt === null;
     if (state.members.keys().some(isUnknown)) return [];
-    return expiredImageVersions(state, findReferences({ registry: state, membership }).images, backedUp);
+    return expiredImageVersions(state, findReferences({ registry: state, membership }).images, backedUp, sizes);
   }
 
   async #removeExpired(): Promise<void> {
-    const { registry, listBackups, self, clock, log } = this.#deps;
-    const candidates = this.#expired();
+    const { registry, listBackups, fileSizes, self, clock, log } = this.#deps;
+    if (!this.#isActive) return;
+    const sizes = await fileSizes?.of(checksumsOf([...versionsByDeployer(registry.state).values()].flat()));
+    const candidates = this.#expired(sizes);
     const held = clock.monotonicMs() < this.#held.untilMs ? this.#held.ids : new Set();
     if (candidates.every((id) => held.has(id))) return;
     const { backups, unreached } = await listBackups();
@@ -77,7 +88,7 @@ export class ImageRetention implements Disposable {
     // A silent host may have a backup of any version. It stops the removal, unless releases would soon be refused.
     const isCrowded = registry.state.images.size > CROWDED_VERSIONS;
     const mayRemove = isCrowded ? !unreached.includes(nameOf(registry.state, self)) : unreached.length === 0;
-    const ids = mayRemove ? this.#expired(imagesOfBackups(registry.state, backups)) : [];
+    const ids = mayRemove ? this.#expired(sizes, imagesOfBackups(registry.state, backups)) : [];
     if (ids.length > 0) {
       const { result } = await registry.submit({ type: "image.remove", ids }, { by: "agent" });
       if (!result.ok) return;

@@ -7,6 +7,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { accessOf, refusedPartOf, type Holdings } from "./field-limits.ts";
 import { ownImageFilter, whyNoNewVersion } from "./own-images.ts";
 import { outOfScope, ownsGroup, ownsInstance, ownsRun, ownTasks, type Deployer } from "./own-objects.ts";
+import { refuseMoreRuns, sizeCheckOf } from "./size-limits.ts";
 import {
   fieldsOfInstance,
   deployedReleases,
@@ -58,9 +59,11 @@ function changesGroup({ isRollback = false } = {}): Guard {
     // A group's earlier images are its own, whatever their names. Its earlier secrets may have been withdrawn.
     const holdings = { ...holdingsOf(state, deployer), ...(isRollback && { mayRun: () => true }) };
     const formers = releasesOfGroup(state, group);
+    const checkSizes = sizeCheckOf(state, group, workload);
     return () => {
-      const [after = {}] = releasesOfGroup(state, state.scalingGroups.get(group.id) ?? group);
-      return checkChange({ state, holdings, workload }, formers, after);
+      const changed = state.scalingGroups.get(group.id) ?? group;
+      const [after = {}] = releasesOfGroup(state, changed);
+      return checkChange({ state, holdings, workload }, formers, after) ?? checkSizes(changed);
     };
   };
 }
@@ -71,9 +74,11 @@ const changesInstance: Guard = (state, deployer, { id, uuid = id }) => {
   const workload = `instance ${instance.name}`;
   if (!ownsInstance(state, deployer, instance)) return outOfScope(deployer, `change ${workload}`);
   const holdings = holdingsOf(state, deployer);
+  const checkSizes = sizeCheckOf(state, instance, workload);
   return () => {
-    const after = fieldsOfInstance(state.instances.get(instance.uuid) ?? instance);
-    return checkChange({ state, holdings, workload }, [fieldsOfInstance(instance)], after);
+    const changed = state.instances.get(instance.uuid) ?? instance;
+    const after = fieldsOfInstance(changed);
+    return checkChange({ state, holdings, workload }, [fieldsOfInstance(instance)], after) ?? checkSizes(changed);
   };
 };
 
@@ -83,8 +88,11 @@ const changesTask: Guard = (state, deployer, { name }) => {
   if (task === undefined) return forbidden(`create ${workload}`);
   if (!isInScope(deployer.scope, "tasks", task.name)) return outOfScope(deployer, `change ${workload}`);
   const holdings = holdingsOf(state, deployer);
-  return () =>
-    checkChange({ state, holdings, workload }, [task.template], (state.tasks.get(task.id) ?? task).template);
+  const checkSizes = sizeCheckOf(state, task, workload);
+  return () => {
+    const changed = state.tasks.get(task.id) ?? task;
+    return checkChange({ state, holdings, workload }, [task.template], changed.template) ?? checkSizes(changed);
+  };
 };
 
 /** Returns what a one-off instance takes over from its workload. It has no disks, and addresses of its own. */
@@ -109,10 +117,15 @@ const runsBeforeRelease: Guard = (state, deployer, { uuid, name }) => {
     const [instance, workload] = [state.instances.get(String(uuid)), releasedBy(state, deployer, uuid)];
     if (instance === undefined || workload === undefined) return forbidden(`create instance ${String(name)}`);
     const formers = "uuid" in workload ? [fieldsOfInstance(workload)] : releasesOfGroup(state, workload);
-    return checkChange(
-      { state, holdings, workload: workload.name },
-      formers.map((one) => runnablePart(state, one)),
-      runnablePart(state, fieldsOfInstance(instance)),
+    const owner = runOwnerOf(instance);
+    return (
+      checkChange(
+        { state, holdings, workload: workload.name },
+        formers.map((one) => runnablePart(state, one)),
+        runnablePart(state, fieldsOfInstance(instance)),
+      ) ??
+      sizeCheckOf(state, workload, workload.name)({ ...instance, spindles: 0 }) ??
+      (owner === undefined ? null : refuseMoreRuns(state, owner))
     );
   };
 };

@@ -9,7 +9,8 @@ import type { ImageVersion } from "#shared/registry/records/image.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { WorkloadFields } from "./workload-fields.ts";
 
-// What a deployer may do with each field of its workloads. Reducers use this table.
+// What a deployer may do with each field of its workloads. Reducers use this table. ./size-limits.ts bounds the free
+// fields that decide how large a workload is.
 
 type State = Readonly<RegistryState>;
 

@@ -1,3 +1,4 @@
+import { versionsOverImageSpace, type FileSizes } from "#shared/registry/deployers/image-space.ts";
 import { IMAGE_VERSIONS_MAX } from "#shared/registry/limits.ts";
 import type { ImageVersion } from "#shared/registry/records/image.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -28,15 +29,18 @@ export function hasImageRetention(state: State): boolean {
 /**
  * Selects the versions to remove, among those that a manifest added. An image's newest version always stays.
  *
- * A version that only a release history needs counts as unused, but stays unless the registry is crowded.
+ * A version that only a release history needs counts as unused, but stays unless the registry is crowded, or its
+ * deployer's space is.
  *
  * @param references What needs each version.
  * @param backedUp The versions that backups name.
+ * @param sizes The sizes of the files of deployers' versions.
  */
 export function expiredImageVersions(
   state: State,
   references: ReadonlyMap<string, readonly Reference[]>,
   backedUp: ReadonlySet<string> = new Set(),
+  sizes: FileSizes = new Map(),
 ): string[] {
   const images = [...Map.groupBy(allImageVersions(state), ({ name }) => name).values()];
   const isUsed = (id: string): boolean => references.get(id)?.some(({ kind }) => kind !== "history") === true;
@@ -54,5 +58,6 @@ export function expiredImageVersions(
       a.createdAt - b.createdAt ||
       a.version - b.version,
   );
-  return [...expired, ...oldestSpare.slice(0, excess)].map(({ id }) => id);
+  const overSpace = versionsOverImageSpace(state, [...expired, ...oldestSpare], sizes);
+  return [...new Set([...expired, ...oldestSpare.slice(0, excess), ...overSpace])].map(({ id }) => id);
 }

@@ -103,3 +103,8 @@ export type GroupWait = Static<typeof GroupWait>;
 export function groupWaitOf(step: JobStep | null): GroupWait | null {
   return step?.do === "plan" && Value.Check(GroupWait, step.order) ? step.order : null;
 }
+
+/** By default, a rollout has this many batches. */
+const BATCHES = 4;
+
+export const defaultBatchOf = (size: number): number => Math.max(1, Math.ceil(size / BATCHES));

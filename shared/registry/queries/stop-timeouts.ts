@@ -37,3 +37,6 @@ export function groupStopTimeoutOf(
 export function unrequestedStopTimeoutOf(state: State, instance: Instance): number {
   return stopTimeoutOf(state, instance) ?? instance.graceS;
 }
+
+/** The time from SIGTERM to SIGKILL for a run without `stop_timeout_s`. */
+export const RUN_STOP_S_DEFAULT = 20;

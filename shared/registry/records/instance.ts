@@ -13,6 +13,7 @@ import {
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
+import { GivenSizes } from "./workload-sizes.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { Nullable } from "#shared/model/nullable.ts";
@@ -234,6 +235,7 @@ export const Instance = Type.Object({
   /** Index of the live migration that moved the instance to `host`; the guest received by it may run. */
   cameBy: Type.Optional(Count),
   replica: Type.Optional(Replica),
+  givenSizes: GivenSizes,
   createdAt: Timestamp,
   changedAt: Timestamp,
 });

@@ -4,6 +4,7 @@ import { Address, Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { FreeForm } from "./profile-and-policy.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { DesiredState } from "./desired-state.ts";
+import { GivenSizes } from "./workload-sizes.ts";
 
 const IN_PROGRESS = [
   "creating",
@@ -71,6 +72,7 @@ export const ScalingGroup = Type.Object({
   hasSpares: Type.Optional(Type.Boolean()),
   /** Set for a native scaling group. */
   desiredState: Type.Optional(DesiredState),
+  givenSizes: GivenSizes,
   by: Id,
   initAt: Timestamp,
   /** When the scaling group first became active. */

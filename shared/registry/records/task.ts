@@ -6,6 +6,7 @@ import { RunStatus, TASK_TIMEOUT_S_MAX, TaskName } from "#shared/model/tasks.ts"
 import { INSTANCE_NICS_MAX } from "#shared/registry/limits.ts";
 import { INSTANCE_FIELDS, INSTANCE_OPTIONS } from "./instance.ts";
 import { Count, Id, Peer, Timestamp } from "./shared-field-schemas.ts";
+import { GivenSizes } from "./workload-sizes.ts";
 
 const { before_release: _beforeRelease, hvparams: _hvparams, ...OPTIONS } = INSTANCE_OPTIONS;
 
@@ -46,6 +47,7 @@ export const Task = Type.Object({
   started: Type.Array(Type.Object({ first: Timestamp, last: Timestamp })),
   /** Set by a recovery: occurrences after the cursor may have been started since the registry was copied. */
   isRecovered: Type.Optional(Type.Literal(true)),
+  givenSizes: GivenSizes,
   createdAt: Timestamp,
 });
 export type Task = Readonly<Static<typeof Task>>;

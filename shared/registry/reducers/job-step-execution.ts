@@ -24,6 +24,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { reduceAsDeployer } from "#shared/registry/deployers/command-limits.ts";
 import { deployerOf } from "#shared/registry/deployers/own-objects.ts";
+import { withGivenSizes } from "#shared/registry/deployers/size-limits.ts";
 
 /** A command that changes many records counts against the budget once more for each so many. */
 const RECORDS_PER_COMMAND = 2;
@@ -156,12 +157,17 @@ function runCommands(
   if (job.uid !== null && !isAuthorized)
     return { kind: "failed", error: { kind: "forbidden", facts: { needs: "write" } } };
   const deployer = isAuthorized ? deployerOf(user) : null;
+  // A job without a user comes from a host's own socket.
+  const isByAdministrator = job.uid === null || user?.role === "admin";
   const transaction = beginTransaction(state);
   const touched: Touched[] = [];
   const result: object[] = [];
   for (const command of commands) {
     context.budget -= 1;
-    const reduce = () => ruleOf(command.type)?.reduce(transaction.state, command, entry);
+    const reduce = () =>
+      withGivenSizes(transaction.state, { command, isByAdministrator }, () =>
+        ruleOf(command.type)?.reduce(transaction.state, command, entry),
+      );
     const outcome =
       deployer === null ? reduce() : reduceAsDeployer(transaction.state, deployer, command, reduce);
     if (outcome?.ok !== true) {

@@ -4,7 +4,8 @@ import { ReleaseOwner } from "#shared/model/one-off-instances.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { COMMAND_RUNS_MAX, RUNS_KEPT } from "#shared/model/tasks.ts";
 import { byNewestRun, runsOf } from "#shared/registry/queries/tasks.ts";
-import { stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
+import { refuseMoreRuns } from "#shared/registry/deployers/size-limits.ts";
+import { RUN_STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { isActiveRun } from "#shared/lib/run-status.ts";
 import type { Run } from "#shared/registry/records/task.ts";
@@ -14,8 +15,6 @@ import { addInstance, instanceRules } from "./instance.ts";
 import { done, recordDeleted, recordSet, refuse, type Refused, type Touched } from "./result-types.ts";
 
 export const RUN_REASON_CHARS_MAX = 512;
-/** The time from SIGTERM to SIGKILL for a run without `stop_timeout_s`. */
-const STOP_GRACE_S = 20;
 
 export const RunReason = Type.String({ maxLength: RUN_REASON_CHARS_MAX });
 /** A leader's command names the instance that it has seen, so that a deposed leader's late one is refused. */
@@ -64,7 +63,7 @@ function removeInstance(state: RegistryState, { owner, instance }: Run, entry: E
   const existing = state.instances.get(instance?.uuid ?? "");
   if (existing === undefined || existing.deleting) return [];
   const { uuid } = existing;
-  const graceS = owner.kind === "group" ? 1 : (stopTimeoutOf(state, existing) ?? STOP_GRACE_S);
+  const graceS = owner.kind === "group" ? 1 : (stopTimeoutOf(state, existing) ?? RUN_STOP_S_DEFAULT);
   instanceRules["instance.stop"].reduce(state, { uuid, grace_s: graceS }, entry);
   const deleted = instanceRules["instance.delete"].reduce(state, { uuid }, entry);
   return deleted.ok ? [...deleted.touched] : [];
@@ -100,6 +99,8 @@ const request = rule(
       return refuse("not_found", { what: `the ${kind === "task" ? kind : "scaling group"} ${ownerId}` });
     const owner = { kind, id: ownerId, name: found.name };
     const refused = kind === "task" ? refuseOverlap(state, owner) : refuseMoreCommands(state, owner);
+    const refusal = state.users.get(by)?.role === "deployer" ? refuseMoreRuns(state, owner) : null;
+    if (refused === null && refusal !== null) return { ok: false, refusal };
     const id = state.nextRunId;
     return refused ?? done(addRun(state, { owner, by, dueAt: at }), { id });
   },

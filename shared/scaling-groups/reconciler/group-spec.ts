@@ -5,6 +5,7 @@ import { batchSizeOf } from "#shared/scaling-groups/update-batches.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { behaviorOf } from "#shared/registry/queries/group-behavior.ts";
 import {
+  defaultBatchOf,
   isSameRelease,
   releaseOf,
   type ReconciledGroup,
@@ -16,8 +17,6 @@ import { STEP_SIZE, type GroupSpec } from "./reconcile-group.ts";
 import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
 import { stopsFirst } from "#shared/registry/level-6/readers.ts";
 
-/** By default, a rollout has this many batches. */
-const BATCHES = 4;
 /** A failed instance is healed after the first time, which doubles with each attempt until all are healthy. */
 const HEAL_AFTER_MS = { first: 5000, max: 600_000 };
 const RECOVERIES = { RECREATE: "replace", REBOOT: "restart", REBUILD: "rebuild" } as const;
@@ -65,6 +64,6 @@ export function batchOf(registry: Readonly<RegistryState>, group: ReconciledGrou
   const { batches } = effectivePolicies(registry, group);
   return (
     desiredState.update.batch ??
-    (batches === null ? Math.max(1, Math.ceil(size / BATCHES)) : batchSizeOf(size, batches))
+    (batches === null ? defaultBatchOf(size) : batchSizeOf(size, batches))
   );
 }
