@@ -3,7 +3,7 @@ import { formatBytes, formatNameList, shellQuote } from "#shared/lib/human-reada
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { identifiedBy, requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import { isReplaced } from "#shared/registry/queries/scaling-groups.ts";
-import { hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { hasLostDisks, hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -46,7 +46,8 @@ export function instanceLosses(before: Instance, state: State, { isHostUp = true
   const isBackedUp = (one: Instance): boolean => takesFinalBackup(state, { ...one, disks: before.disks });
   const losesBackup = isBackedUp(before) && !isBackedUp(after ?? before);
   if (after === before || (before.deleting && !losesBackup)) return [];
-  const backup = isHostUp && isBackedUp(after ?? before) ? FINAL_BACKUP : NO_FINAL_BACKUP;
+  const backup =
+    isHostUp && !hasLostDisks(state, before) && isBackedUp(after ?? before) ? FINAL_BACKUP : NO_FINAL_BACKUP;
   const losses = changeLosses(state, before, after, backup);
   if (node === undefined) return losses.map((loss) => identifiedBy(loss, loss.text, uuid));
   // A reconciled group replaces instances without disks at any time, so their number may differ by the confirmation.

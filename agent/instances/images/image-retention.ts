@@ -73,7 +73,12 @@ export class ImageRetention implements Disposable {
     const isUnknown = (peer: MemberId): boolean =>
       membership.view(peer).report === null && state.members.get(peer)?.failedAt === null;
     if (state.members.keys().some(isUnknown)) return [];
-    return expiredImageVersions(state, findReferences({ registry: state, membership }).images, backedUp, sizes);
+    return expiredImageVersions(
+      state,
+      findReferences({ registry: state, membership }).images,
+      backedUp,
+      sizes,
+    );
   }
 
   async #removeExpired(): Promise<void> {

@@ -78,7 +78,9 @@ const changesInstance: Guard = (state, deployer, { id, uuid = id }) => {
   return () => {
     const changed = state.instances.get(instance.uuid) ?? instance;
     const after = fieldsOfInstance(changed);
-    return checkChange({ state, holdings, workload }, [fieldsOfInstance(instance)], after) ?? checkSizes(changed);
+    return (
+      checkChange({ state, holdings, workload }, [fieldsOfInstance(instance)], after) ?? checkSizes(changed)
+    );
   };
 };
 
@@ -91,7 +93,9 @@ const changesTask: Guard = (state, deployer, { name }) => {
   const checkSizes = sizeCheckOf(state, task, workload);
   return () => {
     const changed = state.tasks.get(task.id) ?? task;
-    return checkChange({ state, holdings, workload }, [task.template], changed.template) ?? checkSizes(changed);
+    return (
+      checkChange({ state, holdings, workload }, [task.template], changed.template) ?? checkSizes(changed)
+    );
   };
 };
 

@@ -45,7 +45,9 @@ export function versionsOverImageSpace(
   sizes: FileSizes,
 ): ImageVersion[] {
   const bytesOf = (versions: readonly ImageVersion[]): number =>
-    checksumsOf(versions).values().reduce((sum, checksum) => sum + (sizes.get(checksum) ?? 0), 0);
+    checksumsOf(versions)
+      .values()
+      .reduce((sum, checksum) => sum + (sizes.get(checksum) ?? 0), 0);
   return [...versionsByDeployer(state)].flatMap(([uid, versions]) => {
     const allowed = limitBytesOf(state) - Math.max(...versions.map((one) => bytesOf([one])));
     const kept = new Set(versions);

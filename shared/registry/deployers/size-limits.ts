@@ -22,7 +22,12 @@ import { fieldsOfProfile } from "./workload-fields.ts";
 
 type State = Readonly<RegistryState>;
 type Workload = Instance | ScalingGroup | Task;
-type AnyCommand = { readonly type: string; readonly id?: unknown; readonly uuid?: unknown; readonly name?: unknown };
+type AnyCommand = {
+  readonly type: string;
+  readonly id?: unknown;
+  readonly uuid?: unknown;
+  readonly name?: unknown;
+};
 
 /** The defaults of a profile's properties. */
 const PROFILE_DEFAULTS = { memory: 128, vcpus: 1 };
@@ -46,7 +51,8 @@ function sizesOf(state: State, workload: Workload): WorkloadSizes {
     ...{ memory, reservedCpus: vcpus, cpuLimit: cpuLimitOf({ vcpus }) },
     ...{ spindles: 0, instances: 0, surge: 0, stopTimeoutS: 0 },
   });
-  if ("uuid" in workload) return { ...each(workload.memory.max, workload.vcpus), spindles: workload.spindles };
+  if ("uuid" in workload)
+    return { ...each(workload.memory.max, workload.vcpus), spindles: workload.spindles };
   if ("template" in workload) {
     const { memory, vcpus, stop_timeout_s: stopS } = workload.template;
     return { ...each(memory, vcpus), stopTimeoutS: stopS ?? RUN_STOP_S_DEFAULT };
@@ -54,7 +60,8 @@ function sizesOf(state: State, workload: Workload): WorkloadSizes {
   const { memory, vcpus, spindles } = fieldsOfProfile(state.profiles.get(workload.profile)?.spec ?? {});
   const instances = Math.max(workload.desired, workload.maxSize);
   const { surge, batch = defaultBatchOf(instances) } = workload.desiredState?.update ?? {};
-  const mayOverlap = instances > 1 || workload.policies.length > 0 || addressOfGroup(state, workload) !== undefined;
+  const mayOverlap =
+    instances > 1 || workload.policies.length > 0 || addressOfGroup(state, workload) !== undefined;
   return {
     ...each(Number(memory ?? PROFILE_DEFAULTS.memory), Number(vcpus ?? PROFILE_DEFAULTS.vcpus)),
     spindles: Number(spindles ?? 0),
@@ -79,14 +86,21 @@ const beyondLimit = (action: string, field: string): Refusal => ({
  * Call it before a deployer changes a workload, or adds a one-off instance of it. The result refuses a record that is
  * larger than the workload's limits.
  */
-export function sizeCheckOf(state: State, workload: Workload, label: string): (after: Workload) => Refusal | null {
+export function sizeCheckOf(
+  state: State,
+  workload: Workload,
+  label: string,
+): (after: Workload) => Refusal | null {
   const limits = limitsOf(state, workload);
   return (after) => {
     const sizes = sizesOf(state, after);
     const exceeded = SIZE_NAMES.find((name) => !(sizes[name] <= limits[name]));
     if (exceeded === undefined) return null;
     const [action, field] = WORDS[exceeded](limits[exceeded]);
-    return beyondLimit(action.replace("%", () => label), field);
+    return beyondLimit(
+      action.replace("%", () => label),
+      field,
+    );
   };
 }
 

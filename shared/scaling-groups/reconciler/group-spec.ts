@@ -62,8 +62,5 @@ export function groupSpecOf(
 export function batchOf(registry: Readonly<RegistryState>, group: ReconciledGroup): number {
   const { desired: size, desiredState } = group;
   const { batches } = effectivePolicies(registry, group);
-  return (
-    desiredState.update.batch ??
-    (batches === null ? defaultBatchOf(size) : batchSizeOf(size, batches))
-  );
+  return desiredState.update.batch ?? (batches === null ? defaultBatchOf(size) : batchSizeOf(size, batches));
 }

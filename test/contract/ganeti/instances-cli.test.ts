@@ -78,7 +78,10 @@ test("an instance on a dead host can be recreated elsewhere or deleted with --fo
   cluster.api.membership.setLiveness(String(dead?.peer), "dead");
   await expect(instances("delete", "lost")).rejects.toThrow("node3.gnt.test is unreachable; use --force");
   expect(await instances("delete", "lost", "--force")).toBe("deleted instance lost");
-  expect(await instances("rebuild", "kept", "--to", "node2")).toBe("instance kept is now on node2.gnt.test");
+  await expect(instances("rebuild", "kept", "--to", "node2")).rejects.toThrow("use --force");
+  expect(await instances("rebuild", "kept", "--to", "node2", "--force")).toBe(
+    "instance kept is now on node2.gnt.test",
+  );
   expect(await instances("show", "kept")).toMatch(/status +running/);
 });
 

@@ -44,14 +44,15 @@ async function refusalOf(manifest: object, more = {}): Promise<string> {
 }
 
 test("a deployer releases its objects from the team's whole file, with before_release, and rolls back", async () => {
-  cluster = await startTeam();
-  expect(await apply(TEAM)).toBe("nothing");
-  const migrating = { before_release: ["migrate"], memory: 256, command: ["serve"] };
+  const given = web({ max: 2 });
+  cluster = await startTeam(given);
+  expect(await apply(given)).toBe("nothing");
+  const migrating = { before_release: ["migrate"], memory: 96, command: ["serve"] };
   const release = teamWith(
     "images",
     "shop",
     container("c"),
-    worker(migrating, web({ ...migrating, size: 2 }, mail({ schedule: "@daily" }))),
+    worker(migrating, web({ ...migrating, size: 2 }, mail({ schedule: "@daily" }, given))),
   );
   expect(await apply(release)).toBe("done");
   expect(await exported("scaling_groups", "web")).toMatchObject({ image: "shop", size: 2 });
@@ -72,7 +73,7 @@ test("an administrator's export changes nothing when a deployer applies it", asy
 
 test("any difference in another object is refused before anything changes, without its values", async () => {
   cluster = await startTeam();
-  const own = web({ memory: 256 });
+  const own = web({ memory: 96 });
   const limit = "the deployer ci is limited to scaling group web, instance worker, task mail";
   const admin = "only an administrator can do that";
   const cases: readonly [object, string][] = [
@@ -319,7 +320,7 @@ describe("after its plan was accepted", () => {
   test("a job does not undo the withdrawal of a secret", async () => {
     cluster = await startTeam();
     const withdraw = () => patch("elastic-clusters/web", { env: {} });
-    expect(await race(web({ memory: 256 }), withdraw)).toMatch(/^job: .* the secret shop-key/);
+    expect(await race(web({ memory: 96 }), withdraw)).toMatch(/^job: .* the secret shop-key/);
     expect(await exported("scaling_groups", "web")).not.toHaveProperty("env");
   });
 
@@ -334,7 +335,7 @@ describe("after its plan was accepted", () => {
   test("a job does not change an object that is no longer the deployer's", async () => {
     cluster = await startTeam();
     const narrow = () => patch("users/ci", { deploys: { instances: ["worker"] } });
-    expect(await race(web({ memory: 256 }), narrow)).toMatch(
+    expect(await race(web({ memory: 96 }), narrow)).toMatch(
       /^job: .* change scaling group web: the deployer/,
     );
   });
@@ -345,7 +346,7 @@ describe("after its plan was accepted", () => {
       cluster.untilSucceeded(
         (await cluster.send("POST", "instances/worker/rename", { name: "other" })).json().job,
       );
-    const manifest = { instances: worker({ memory: 256 })["instances"] };
+    const manifest = { instances: worker({ memory: 96 })["instances"] };
     expect(await race(manifest, rename)).toMatch(/^job: .* change instance other: the deployer/);
   });
 

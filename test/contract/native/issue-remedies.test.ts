@@ -47,7 +47,9 @@ beforeEach(async () => {
         const { statusCode, headers, payload } = await send(method, url, body);
         return response.writeHead(statusCode, headers).end(payload);
       }
-      const path = url.replace(/(?<=\/)[^/?]+/g, (step) => uuids.get(step) ?? step);
+      const path = url
+        .replace(/(?<=rebuild)\?force=true$/, "")
+        .replace(/(?<=\/)[^/?]+/g, (step) => uuids.get(step) ?? step);
       recordedCalls.push({ method, path, ...(body !== "" && { body: JSON.parse(body) }) } as RemedyCall);
       // Return the id of a successful job so that the CLI command proceeds to its next call.
       if (url.startsWith("/muster/v1/instances/")) return response.end('{"job": 1}');
@@ -129,10 +131,13 @@ test("each remedy's CLI command makes the same calls as its button", async () =>
   for (const name of NAMES) {
     const { command, action } = all[name];
     recordedCalls = [];
-    const end = await muster(command).catch((error: unknown) => {
-      if (error instanceof CliError) return error.message;
-      throw error;
-    });
+    // The dashboard adds force once the user has accepted the loss.
+    const end = await muster(name === "recreateDisks" ? `${command} --force` : command).catch(
+      (error: unknown) => {
+        if (error instanceof CliError) return error.message;
+        throw error;
+      },
+    );
     expect(recordedCalls, `${name}: ${String(end)}`).toEqual(
       action.calls.map(({ may_fail: _goesOn, ...made }) => made),
     );

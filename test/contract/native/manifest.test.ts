@@ -92,7 +92,7 @@ test("only prune deletes, only in the manifest's sections, and never the caller"
     "delete instance idle",
   ]);
   await expect(cluster.apply({ images: {} }, { prune: true })).rejects.toThrow("it is used by web1");
-  await cluster.apply(emptied, { prune: true });
+  await cluster.apply(emptied, { prune: true, force: true });
   expect(await cluster.export()).toEqual({
     exported_from: expect.anything(),
     users: { admin: { role: "admin" } },
@@ -114,7 +114,8 @@ test("a change restarts an instance only if it must, and keeps its addresses and
   expect(instance("web1").restarted).toBeGreaterThan(0);
   await cluster.apply({ instances: { idle: { image: "dummy+one" } } });
   expect(instance("idle")).toMatchObject({ wanted: "down", env: {} });
-  await cluster.apply(withWeb({ disks: [] }), { prune: true });
+  await expect(cluster.apply(withWeb({ disks: [] }), { prune: true })).rejects.toThrow("--force");
+  await cluster.apply(withWeb({ disks: [] }), { prune: true, force: true });
   expect(instance("web1")).toMatchObject({ disks: [], wanted: "up" });
 });
 
@@ -128,7 +129,7 @@ test("disks and NICs keep their identity when an earlier one is dropped", async 
   const shorter = withWeb({ disks: disks("root", "data") });
   await cluster.apply(shorter);
   expect(instance("web1")).toMatchObject({ disks: before.disks, nics: [before.nics[1]] });
-  await cluster.apply(shorter, { prune: true });
+  await cluster.apply(shorter, { prune: true, force: true });
   expect(instance("web1").disks).toEqual([before.disks[0], before.disks[2]]);
   cluster.state.instances.set(before.uuid, { ...instance("web1"), kind: "vm" });
   await expect(cluster.apply(withWeb({ disks: disks("data") }), { prune: true })).rejects.toThrow(

@@ -462,6 +462,6 @@ test("the CLI covers routine scaling group and instance operations", async () =>
   expect(await runOrFail(`muster jobs wait ${job} && muster instances show kept`)).toMatch(
     /^disks +2.0 GiB$/m,
   );
-  await runOrFail("muster instances export kept --to host-1 && muster instances delete kept");
+  await runOrFail("muster instances export kept --to host-1 && muster instances delete kept --force");
   expect(await readdir(join(one.dir, "persist", "exports"))).toHaveLength(1);
 });

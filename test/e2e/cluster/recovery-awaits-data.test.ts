@@ -31,6 +31,6 @@ test("after a recovery, each workload starts once its data is back or given up",
   expect(await waits()).toEqual([]);
 
   // The group's health policy has had all this time to replace the instance that lost its disk.
-  await on(first, mentioned("muster scaling-groups recover NAME", { NAME: "farm" }));
+  await on(first, `${mentioned("muster scaling-groups recover NAME", { NAME: "farm" })} --force`);
   expect(await starts()).toEqual(["api", "api", "audit", "billing", "clock", "farm"]);
 }, 600_000);

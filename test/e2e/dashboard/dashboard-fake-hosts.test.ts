@@ -132,6 +132,12 @@ describe("an issue's remedy", () => {
     membership.receive({ ...report, instances: { ...report.instances, instances } });
   }
 
+  async function rebuild(): Promise<void> {
+    await press(page, "Rebuild with empty disks");
+    await page.getByLabel("I accept this loss").check();
+    await press(page.getByRole("dialog"), "Rebuild with empty disks");
+  }
+
   beforeEach(async () => {
     page = await logIn("admin", "secret");
     loseDisks();
@@ -176,8 +182,7 @@ describe("an issue's remedy", () => {
     await page.getByRole("dialog").waitFor({ state: "detached" });
     expect(jobs()).toEqual(before);
 
-    await press(page, "Rebuild with empty disks");
-    await press(page.getByRole("dialog"), "Rebuild with empty disks");
+    await rebuild();
     expect(await nextNotice(page)).toBe("web has new disks");
     expect(jobs().slice(before.length)).toEqual([
       "OP_INSTANCE_SHUTDOWN",
@@ -191,23 +196,21 @@ describe("an issue's remedy", () => {
   test("stops at the first failed job and shows the error", async () => {
     const before = jobs();
     // Stub out the stop request, so that recreating the running instance's disks fails.
-    await page.route(`${url}/muster/v1/instances/*/stop`, (route) => route.fulfill({ json: { job: 1 } }), {
+    await page.route(`${url}/muster/v1/instances/*/stop*`, (route) => route.fulfill({ json: { job: 1 } }), {
       times: 1,
     });
-    await press(page, "Rebuild with empty disks");
-    await press(page.getByRole("dialog"), "Rebuild with empty disks");
+    await rebuild();
     await waitForText(page.getByRole("dialog").getByRole("alert"), /Cannot recreate the disks of/);
     expect(jobs().slice(before.length)).toEqual(["OP_INSTANCE_RECREATE_DISKS"]);
     await press(page, "Cancel");
   });
 
   test("reports a failure even after its issue has left the list", async () => {
-    await page.route(`${url}/muster/v1/instances/*/rebuild`, async (route) => {
+    await page.route(`${url}/muster/v1/instances/*/rebuild*`, async (route) => {
       await issuesRegion().waitFor({ state: "detached" });
       await route.fulfill({ status: 502, json: { message: "no room" } });
     });
-    await press(page, "Rebuild with empty disks");
-    await press(page.getByRole("dialog"), "Rebuild with empty disks");
+    await rebuild();
     expect(await nextNotice(page)).toBe("Rebuild with empty disks failed: no room");
   });
 });

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import type { InstanceBackupList } from "#shared/contract/workloads.ts";
-import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 import {
   CONTAINER_COMMAND,
@@ -18,7 +18,6 @@ import {
 const LONG = { timeout: 90_000, interval: 200 };
 const HAS_CONTAINERS = CONTAINER_SKIP_REASON === null;
 const LAST_WORDS = "farewell";
-const NEEDS_FORCE = /A final backup is kept\..* repeat with --force/;
 
 const writer = (file: string): string =>
   `trap 'printf ${LAST_WORDS} 1<>${file}; exit' TERM; echo "found: $(head -c 8 ${file} | tr -d '\\0')."; sleep 9999 & wait`;
@@ -95,10 +94,12 @@ test.each([
 test("the Ganeti and Senlin APIs need no force, and take a final backup too", async () => {
   await apply({ instances: { ganeti: PROGRAM }, scaling_groups: { senlin: { ...PROGRAM, size: 1 } } });
   for (const name of ["ganeti", "senlin-1"]) await untilBackedUp(name);
-  expect((await agent.call("/muster/v1/dry-run/2/instances/ganeti", { method: "DELETE" })).json).toMatchObject({
+  expect(
+    (await agent.call("/muster/v1/dry-run/2/instances/ganeti", { method: "DELETE", auth: AUTH })).json,
+  ).toMatchObject({
     losses: [{ needs_force: false }],
   });
-  await agent.call("/2/instances/ganeti", { method: "DELETE" });
+  await agent.call("/2/instances/ganeti", { method: "DELETE", auth: AUTH });
   await agent.post("/clustering/v1/clusters/senlin/actions", { scale_in: { count: 1 } });
   for (const name of ["ganeti", "senlin-1"]) await expectFinalBackup(name);
 });
@@ -134,7 +135,7 @@ test.runIf(HAS_CONTAINERS).each([
     await apply({ [section]: {} }, "--prune --force");
     await apply(manifest({ "/a": "1G", "/b": "1G" }));
     await untilBackedUp(instance);
-    await expect(apply(manifest({ "/a": "1G" }), "--prune")).rejects.toThrow(NEEDS_FORCE);
+    await expect(apply(manifest({ "/a": "1G" }), "--prune")).rejects.toThrow("--force");
     await apply(manifest({ "/a": "1G" }), "--prune --force");
     expect(await backupsOf(instance)).toMatchObject([{ guest: "stopped" }, {}]);
     await apply(manifest({ "/a": "1G", "/b": "1G" }));

@@ -118,7 +118,7 @@ async function abandonHost(host: AgentProcess, asked: AgentProcess): Promise<voi
     async () => (await asked.get("/2/instances/anew")).json?.status === "ERROR_nodedown",
   );
   expect(await runShellOn(asked, "muster instances show anew")).toContain("host down");
-  await runShellOn(asked, `${mentioned("muster instances rebuild")} anew`);
+  await runShellOn(asked, `${mentioned("muster instances rebuild")} anew --force`);
   await asked.until("it runs on another host", async () => {
     const { status, pnode } = (await asked.get("/2/instances/anew")).json;
     return status === "running" && pnode !== host.name;

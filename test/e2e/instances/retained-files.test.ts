@@ -37,9 +37,9 @@ const signer = (round: number, more: object = {}) => ({
 });
 
 /** Applies a manifest, and returns its plan. */
-async function apply(manifest: object, flags = ""): Promise<string> {
+async function apply(manifest: object): Promise<string> {
   await writeFile(join(root, "cluster.json"), JSON.stringify(manifest));
-  return typed(`muster apply -f cluster.json --prune ${flags}`);
+  return typed(`muster apply -f cluster.json --prune --force`);
 }
 
 function commandIn(plan: string, beginning: string): string {
@@ -97,7 +97,7 @@ test.each(["file", "sharedfile"])(
     await typed(`muster instances restore ${after} --retained ${undo}`);
     await untilSigned(after, `${after}/2 ${after}/2`);
 
-    await typed(`muster instances delete ${after}`);
+    await typed(`muster instances delete ${after} --force`);
     expect(await retained(after)).toEqual([]);
   },
 );
@@ -132,8 +132,8 @@ test("a scaling group's instances come back after it shrinks, gets a new release
   await apply({ instances: {}, scaling_groups: { web: group(1, 2) } });
   for (const name of await names()) await untilSigned(name, `${name}/1 ${name}/1`);
   const plans = [
-    await apply({ scaling_groups: { web: group(1, 1) } }, "--force"),
-    await apply({ scaling_groups: { web: group(2, 1) } }, "--force"),
+    await apply({ scaling_groups: { web: group(1, 1) } }),
+    await apply({ scaling_groups: { web: group(2, 1) } }),
   ];
   await untilSigned("web-3", "web-3/2 web-3/2");
   plans.push(await apply({ scaling_groups: { shop: group(3, 1) } }));
@@ -178,7 +178,7 @@ test.runIf(HAS_CONTAINERS)(
       crate: { ...withVolume, host: agents[2]?.name },
       pet: { ...withRoot, image: "shop2" },
     };
-    const plan = await apply({ instances }, "--force");
+    const plan = await apply({ instances });
     await inside("pet", "! ls /file && echo new >/data/file");
     for (const name of ["crate", "pet"]) await typed(commandIn(plan, `muster instances restore ${name}`));
     expect(await inside("crate", "cat /data/file")).toBe("rows\n");

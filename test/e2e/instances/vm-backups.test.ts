@@ -205,6 +205,21 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     await remove("pair");
   });
 
+  test("a disk that is unplugged from a running VM, and a deleted VM, get a final backup", async () => {
+    await create("last", "--disk 1G,1G");
+    await inside("last", "echo unplugged >/dev/vdb; sync");
+    const guest = new ClusterGuest("last", agents);
+    const id = await guest.submitJob("modify", { disks: [["remove", 1, {}]], hotplug: true });
+    expect(await guest.ended(id)).toMatchObject({ status: "success" });
+    const [backup] = await backupsOf("last");
+    await typed("muster instances delete last --force");
+    expect(await backupsOf("last")).toMatchObject([{ guest: "stopped" }, { guest: "running" }]);
+    await typed(`muster instances create last --from ${backup?.id}`);
+    expect(await inside("last", "head -n1 /dev/vdb")).toBe("unplugged");
+    await typed("muster instances delete last --force --no-backup");
+    expect(await backupsOf("last")).toHaveLength(2);
+  });
+
   test("the status reports a failed scheduled backup until one succeeds", async () => {
     await rm(storeOf(other), { recursive: true });
     await writeFile(storeOf(other), "");

@@ -69,7 +69,7 @@ test("the quick start creates, shows, moves and stops an instance", async () => 
   expect((await instance("web1")).pnode).not.toBe(pnode);
   await runScript(stop);
   await one.until("it is down", async () => (await instance("web1")).status === "ADMIN_down");
-  await runScript("muster instances delete web1");
+  await runScript("muster instances delete web1 --force");
 });
 
 test("an instance is created through the Ganeti API", async () => {
@@ -79,7 +79,7 @@ test("an instance is created through the Ganeti API", async () => {
   await runScript(`muster jobs wait ${job}`);
   await untilRunning("web1");
   expect(await instance("web1")).toMatchObject({ "disk.sizes": [2048] });
-  await runScript("muster instances delete web1");
+  await runScript("muster instances delete web1 --force");
 });
 
 test("an instance gets an address from a network and disks on shared storage", async () => {

@@ -87,7 +87,9 @@ test("the example applies, changes, exports, and rebuilds another cluster", asyn
     whole.replace(await idOf(one), await idOf(fresh)),
   );
 
-  await run("echo '{ instances: {}, scaling_groups: {}, databases: {} }' | muster apply -f - --prune");
+  await run(
+    "echo '{ instances: {}, scaling_groups: {}, databases: {} }' | muster apply -f - --prune --force",
+  );
   expect(await run("muster databases backups; muster databases; muster instances")).toMatch(
     / redis [^]*no databases[^]*no instances/,
   );

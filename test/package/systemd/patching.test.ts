@@ -175,7 +175,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("patching under load", { 
     );
     expect(outcomes.join("")).toMatch(/Instance jit runs only on (h\d): run `muster drain \1`.*\nexit 1/);
     await muster(`${mentioned("muster databases scale")} cache 3`);
-    await muster("muster instances delete box & muster instances delete vm; wait $!");
+    await muster("muster instances delete box --force & muster instances delete vm --force; wait $!");
 
     await hosts.run("h3", "systemctl stop muster");
     const allowing = mentioned("muster can-reboot --allow-downtime");

@@ -98,7 +98,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
     test("moves its PostgreSQL into a managed database, with all orders", async () => {
       await run(printed("POSTGRESQL-MIGRATION", "muster scaling-groups resize api 0"));
       await run(`echo '${withManagedDatabase()}' >shop.yaml; muster apply -f shop.yaml`);
-      await run(mentioned("muster instances delete postgres"));
+      await run(`${mentioned("muster instances delete postgres")} --force`);
       await expectAllOrders();
       const shipped = await countAt("h2", "shipped");
       await run(`${curlShop("h3")} --fail -X POST`, "h4");

@@ -251,7 +251,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     await hosts.run(
       "h1",
       `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })})
-       muster instances snapshot other; muster instances delete other`,
+       muster instances snapshot other; muster instances delete other --force`,
     );
     expect(
       await hosts.run(
@@ -307,7 +307,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     );
     const read = "dd if=/dev/vda iflag=direct count=1 2>&- | head -c 4";
     expect(await hosts.run("h1", inGuest(read, "vm1"))).toContain("said:kept:");
-    await hosts.run("h1", "muster instances delete vm1");
+    await hosts.run("h1", "muster instances delete vm1 --force");
     expect(await hosts.run("h1", "find /var/lib/muster -name 'disk-*'")).toBe("");
   });
 
@@ -332,7 +332,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     await expect(hosts.run("h1", "muster config check")).rejects.toThrow(`echo /srv/os >>${DEFINITIONS}`);
     await hosts.run(
       "h1",
-      `muster instances delete made; muster instances delete slow; mv /srv/allowed ${DEFINITIONS}`,
+      `muster instances delete made --force; muster instances delete slow --force; mv /srv/allowed ${DEFINITIONS}`,
     );
   });
 
@@ -342,7 +342,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     await untilOffered("debootstrap+default");
     // Debian's OS definition downloads from the internet, so run it only as far as its parameter validation.
     await expect(hosts.run("h1", create.replace("ext4", "fat"))).rejects.toThrow("Invalid value 'fat'");
-    await hosts.run("h1", `! muster instances show vm1 || muster instances delete vm1`);
+    await hosts.run("h1", `! muster instances show vm1 || muster instances delete vm1 --force`);
     await hosts.run("h1", create.replace("debootstrap", "own"));
     const disk = `find /var/lib/muster -path "*/${await instanceField("vm1", "uuid")}/disk-*"`;
     expect(await hosts.run(await instanceField("vm1", "host"), `head -n 1 $(${disk})`)).toBe(
@@ -406,7 +406,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
         "containers are not allowed on this host",
       );
       await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${ALLOW_CONTAINERS_FILE}`);
-      await hosts.run("h2", `muster instances delete box; touch ${ALLOW_CONTAINERS_FILE}`);
+      await hosts.run("h2", `muster instances delete box --force; touch ${ALLOW_CONTAINERS_FILE}`);
       await untilOffered("web");
     }
 
@@ -432,7 +432,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       const to = await instanceField("web1", "host");
       expect(to).not.toBe(from);
       expect(await fetchNote(`${to}:${await instanceField("web1", "port")}`)).toBe("shipped\n");
-      await hosts.run("h1", "muster instances delete web1");
+      await hosts.run("h1", "muster instances delete web1 --force");
     });
 
     test("cannot attach to a bridge that root has not allowed, nor can a VM", async () => {
@@ -440,7 +440,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       for (const image of ["box", "small"]) {
         const create = `muster instances create stray --image ${image} --disk 1G --bridge br1 --on h1`;
         await expect(hosts.run("h1", create)).rejects.toThrow("echo br1 >>/etc/muster/allow-bridges");
-        await hosts.run("h1", "! muster instances show stray || muster instances delete stray");
+        await hosts.run("h1", "! muster instances show stray || muster instances delete stray --force");
       }
     });
   });

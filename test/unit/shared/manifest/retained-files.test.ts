@@ -35,11 +35,11 @@ function clusterWith(manifest: Manifest): ClusterView {
 const instanceOf = ({ registry }: ClusterView, name: string) =>
   instanceNamed(registry, name) ?? expect.unreachable();
 
-test("a renamed instance's disk is retained without force, and the plan names the way back", () => {
+test("a renamed instance's disk needs force and is retained, and the plan names the way back", () => {
   const view = clusterWith({ instances: { ledger: APP } });
   const { uuid, installed } = instanceOf(view, "ledger");
   const { losses, notes } = plan(view, { instances: { books: APP } });
-  expect(losses).toMatchObject([{ needs_force: false, text: expect.stringContaining(KEPT) }]);
+  expect(losses).toMatchObject([{ needs_force: true, text: expect.stringContaining(KEPT) }]);
   expect(losses[0]?.text).toContain(`\`muster instances restore ledger --retained ${uuid}.${installed}\``);
   expect(notes).toEqual([expect.stringContaining(`restore books --retained ${uuid}.${installed}\``)]);
 });
@@ -52,16 +52,18 @@ test.each([
   expect(current.losses[0]?.text).toMatch(
     /^Instance web-\d is deleted .* for a day.* restore NAME --retained /,
   );
-  expect(String(current.losses[0]?.identity)).toBe(`Instance  is deleted with its disk (1.0 GiB). ${KEPT}`);
+  expect(String(current.losses[0]?.identity)).toBe(
+    `Instance  is deleted with its disk (1.0 GiB). A final backup is kept. ${KEPT}`,
+  );
   expect(current.notes).toEqual([]);
 });
 
-test("the plan promises nothing for an LVM volume", () => {
+test("the plan promises no retained files for an LVM volume", () => {
   const view = clusterWith({ instances: { ledger: APP } });
   const ledger = instanceOf(view, "ledger");
   view.registry.instances.set(ledger.uuid, { ...ledger, kind: "vm", diskTemplate: "plain" });
   expect(plan(view, { instances: {} }).losses.map(({ text }) => text)).toEqual([
-    "Instance ledger is deleted with its disk (1.0 GiB). The previous data is not kept.",
+    "Instance ledger is deleted with its disk (1.0 GiB). A final backup is kept. The previous data is not kept on the host.",
   ]);
 });
 

@@ -70,6 +70,30 @@ test("a version that only a release history needs stays, and counts among the te
   expect(await cluster.remaining()).toEqual([1, 2, ...range(7, 16)]);
 });
 
+test("a deployer's oldest unused versions make space for its next, those of a release history last", async () => {
+  await using cluster = await start();
+  const { images } = cluster.state;
+  const sizes = new Map<string, number>();
+  for (const version of range(1, 5)) {
+    const [id, checksum] = [`shop+${version}`, String(version).repeat(64)];
+    const definition = { kind: "container", file: { name: "shop", checksum } } as const;
+    images.set(id, {
+      id,
+      name: "shop",
+      version,
+      definition,
+      by: "ci",
+      createdAt: cluster.state.at,
+      expires: true,
+      deployer: 7,
+    });
+    sizes.set(checksum, 5 * 2 ** 30);
+  }
+  const references = new Map([["shop+1", [{ kind: "history" } as never]]]);
+  const expired = expiredImageVersions(cluster.state, references, new Set(), sizes);
+  expect(expired.filter((id) => id.startsWith("shop"))).toEqual(["shop+2", "shop+3"]);
+});
+
 test("nothing is removed while a host that may have backups is silent", async () => {
   await using cluster = await start({ unreached: ["b"] });
   expect(await cluster.remaining()).toEqual(range(1, 16));

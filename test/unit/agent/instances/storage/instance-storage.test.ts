@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { isRetiredKept } from "#shared/instances/disk-space-reserve.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 let root: string;
 let storage: InstanceStorage;
@@ -32,6 +33,31 @@ afterEach(() => rm(root, { recursive: true }));
 test("creates a disk with the requested size", async () => {
   await storage.ensure({ ...instance, disks: [disk] });
   expect((await stat(path("disk-d-1"))).size).toBe(1024 * 1024);
+});
+
+test("the disks are described as they were until the removal of one has its final backup", async () => {
+  const volumes = ["/a", "/b"].map((mount) => ({ ...disk, uuid: `v-${mount.at(1)}`, mount }));
+  const before = { ...instance, system: "shop+1", disks: volumes } as unknown as Instance;
+  const formerOf = (changes: Partial<Instance>, isRunning = false) =>
+    storage.beforeRemoval({ ...before, ...changes }, { isRunning });
+  await storage.ensure(before);
+  expect(await formerOf({ installed: 8, disks: [...volumes, disk] })).toBeNull();
+  const pruned: Partial<Instance> = { system: "shop+2", disks: [], diskTemplate: "diskless" };
+  expect([await formerOf(pruned), await formerOf({ deleting: true })]).toMatchObject([before, before]);
+  await storage.markBackedUp(before);
+  expect(await formerOf(pruned)).toBeNull();
+  await storage.ensure(before);
+  expect(await formerOf(pruned)).toEqual(before);
+});
+
+test("a reinstall removes the first disk, also under a marker of 0.6.0, but not while it runs", async () => {
+  await storage.ensure({ ...instance, disks: [disk] });
+  await writeFile(path("installed"), "7\nd-1\n");
+  const reinstalled = { ...instance, installed: 8 } as unknown as Instance;
+  expect(await storage.beforeRemoval(reinstalled, { isRunning: true })).toBeNull();
+  expect(await storage.beforeRemoval(reinstalled, { isRunning: false })).toMatchObject({ disks: [disk] });
+  await rm(path("disk-d-1"));
+  expect(await storage.beforeRemoval(reinstalled, { isRunning: false })).toBeNull();
 });
 
 test("rejects a symlink in place of a disk or home directory", async () => {
