@@ -34,7 +34,7 @@ export const InstanceBackup = Type.Object({
   /** The instance's UUID, and its name at the time of the backup. */
   instance: Type.String({ maxLength: 128 }),
   name: Type.String({ maxLength: 253 }),
-  /** The ID of the scaling group of a program or container. */
+  /** The ID of the scaling group of a program or container, and of a VM at its final backup. */
   group: Type.Optional(Type.String({ maxLength: 128 })),
   /** Absent for a VM. */
   kind: Type.Optional(InstanceKind),

@@ -46,7 +46,7 @@ import { captureVolumes, type VolumeCaptureDeps } from "./capture-volumes.ts";
 import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { settingsForBackup, specForBackup } from "#shared/manifest/saved-specs.ts";
-import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
+import { nodeIdOf } from "#shared/registry/queries/instance-owners.ts";
 
 /** The schedule takes one backup at a time, so a requested snapshot need not wait for it. */
 const CONCURRENT_BACKUPS_MAX = 2;
@@ -302,14 +302,17 @@ export class InstanceBackups implements AsyncDisposable {
     const { kind, disks } = instance;
     const { isVm } = INSTANCE_KINDS[kind];
     const deps = { ...this.#deps, whileUndisturbed };
-    const group = groupNodeOf(deps.registry.state, instance.uuid)?.cluster;
+    // At a final backup, the node may have its next instance already.
+    const group = deps.registry.state.groupNodes.get(nodeIdOf(instance) ?? "")?.cluster;
     const { files, guest } = isVm
       ? await captureVm(deps, subject, into, options)
       : await captureVolumes(deps, subject, into, { ...options, pauseS: this.#pauseS });
     await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify(settingsForBackup(instance)));
     return {
       files: [...files, SETTINGS_FILE],
-      ...(!isVm && { kind, ...(group && { group }) }),
+      ...(!isVm && { kind }),
+      // Without its group, a VM's final backup would never expire, and each release would leave one.
+      ...(group && (!isVm || instance.deleting) && { group }),
       guest,
       disks: disks.map(({ size }) => size),
       spec: specForBackup(deps.registry.state, instance),

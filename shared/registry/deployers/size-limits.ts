@@ -31,6 +31,8 @@ type AnyCommand = {
 
 /** The defaults of a profile's properties. */
 const PROFILE_DEFAULTS = { memory: 128, vcpus: 1 };
+/** A command's run ends a moment after its session, so a script's next command must fit beside it. */
+const COMMANDS_MIN = 2;
 /** How many of a workload's one-off instances may still be stopping when a deployer starts another. */
 const STOPPING_RUNS_MAX = 1;
 
@@ -108,7 +110,7 @@ export function sizeCheckOf(
 export function refuseMoreRuns(state: State, { kind, id, name }: Run["owner"]): Refusal | null {
   const group = state.scalingGroups.get(id);
   if (kind === "group" && group !== undefined) {
-    const limit = Math.max(1, limitsOf(state, group).instances);
+    const limit = Math.max(COMMANDS_MIN, limitsOf(state, group).instances);
     const isOfDeployer = ({ owner, by }: Run): boolean =>
       owner.kind === "group" && state.users.get(by ?? "")?.role === "deployer";
     if (runsOf(state, id).filter((run) => isActiveRun(run) && isOfDeployer(run)).length < limit) return null;

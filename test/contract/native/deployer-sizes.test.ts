@@ -76,14 +76,15 @@ test("no rollback, surge, before_release or slow stop takes more than was given"
   );
 });
 
-test("a deployer runs as many commands at once as its group may have instances", async () => {
+test("a deployer runs as many commands at once as its group may have instances, or two", async () => {
   cluster = await startTeam();
   const run = async (login?: typeof CI) =>
     (await cluster.send("POST", "elastic-clusters/web/runs", undefined, login)).json().error?.message;
-  expect([await run(), await run(CI), await run(CI), await run()]).toEqual([
+  expect([await run(), await run(CI), await run(CI), await run(CI), await run()]).toEqual([
     undefined,
     undefined,
-    beyond("at once in scaling group web than 1", "size"),
+    undefined,
+    beyond("at once in scaling group web than 2", "size"),
     undefined,
   ]);
 });

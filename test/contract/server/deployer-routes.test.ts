@@ -172,7 +172,7 @@ describe("beside the objects of others", () => {
         "instances",
         "ledger",
         site("ledger.test"),
-        teamWith("instances", "worker", site("shop.test"), teamWith("scaling_groups", "web", { max: 2 })),
+        teamWith("instances", "worker", site("shop.test")),
       ),
       { consoles },
     );

@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { mkdir, mkdtemp, rename, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -78,6 +78,9 @@ test.each([
   expect(await typed(`muster ${command} --dry-run`)).toMatch(/A final backup is kept.*needs --force/s);
   await typed(`muster ${command} --force`);
   await expectFinalBackup(`${name}-1`);
+  // It expires only if it names its group.
+  const [{ id = "" } = {}] = await backupsOf(`${name}-1`);
+  expect(JSON.parse(await readFile(join(store(), id, "backup.json"), "utf8"))).toHaveProperty("group");
 });
 
 test.each([
