@@ -75,7 +75,7 @@ export class StoppedProgram {
   }
 }
 
-/** Continues all of a program's processes, whoever has stopped them. */
+/** Continues all of a program's processes, including those that another process has stopped. */
 export function continueProgram(program: Pick<Order, "pid" | "user">): void {
   continueAll(processesOf(program));
 }

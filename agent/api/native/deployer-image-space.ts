@@ -37,7 +37,7 @@ export class DeployerUploads {
     this.#sizes = new ImageFileSizes(deps.imageFiles);
   }
 
-  /** Call it before each chunk of a file that is said to have `size` bytes. Throws `forbidden` if that does not fit. */
+  /** Call it before each chunk of a file whose announced size is `size`. Throws `forbidden` if that does not fit. */
   async admit({ uid }: Deployer, checksum: string, size: number): Promise<void> {
     const { queries, clock } = this.#deps;
     const uploads: Uploads = this.#uploads.get(uid) ?? new Map();

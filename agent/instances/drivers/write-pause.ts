@@ -82,7 +82,7 @@ async function begin(
   const lineEnd = pending.indexOf("\n") + 1;
   pausedMsIn(pending.subarray(0, lineEnd), seconds);
   pending = pending.subarray(lineEnd);
-  const send = (text: string): void => void (input.writable && input.write(text));
+  const send = (text: string): boolean => input.writable && input.write(text);
   stack.use(setInterval(send, HEARTBEAT_MS, "."));
   const owned = stack.move();
   return {

@@ -46,13 +46,17 @@ export async function readMarker(directory: string): Promise<InstallMarker | nul
 
 export async function writeMarker(
   directory: string,
-  { disks, installed, system }: Pick<Instance, "disks" | "installed"> & Partial<Pick<Instance, "system">>,
+  {
+    disks,
+    installed,
+    system: image,
+  }: Pick<Instance, "disks" | "installed"> & Partial<Pick<Instance, "system">>,
   before: InstallMarker | null,
 ): Promise<void> {
   const marker = {
     installed: Math.max(before?.installed ?? 0, installed),
     disks: new Set(disks.map(({ uuid }) => uuid)),
-    ...(disks.length > 0 && { layout: { ...(system !== undefined && { system }), disks: [...disks] } }),
+    ...(disks.length > 0 && { layout: { ...(image !== undefined && { system: image }), disks: [...disks] } }),
   };
   if (before === null || textOf(before) !== textOf(marker)) await storeMarker(directory, marker);
 }

@@ -50,8 +50,13 @@ const SIZE_NAMES = Object.keys(WORDS) as readonly (keyof WorkloadSizes)[];
 
 function sizesOf(state: State, workload: Workload): WorkloadSizes {
   const each = (memory: number, vcpus: number) => ({
-    ...{ memory, reservedCpus: vcpus, cpuLimit: cpuLimitOf({ vcpus }) },
-    ...{ spindles: 0, instances: 0, surge: 0, stopTimeoutS: 0 },
+    memory,
+    reservedCpus: vcpus,
+    cpuLimit: cpuLimitOf({ vcpus }),
+    spindles: 0,
+    instances: 0,
+    surge: 0,
+    stopTimeoutS: 0,
   });
   if ("uuid" in workload)
     return { ...each(workload.memory.max, workload.vcpus), spindles: workload.spindles };

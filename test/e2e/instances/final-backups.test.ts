@@ -45,7 +45,7 @@ async function untilBackedUp(name: string): Promise<void> {
 
 async function expectFinalBackup(name: string): Promise<void> {
   await expect.poll(() => backupsOf(name), LONG).toMatchObject([{ guest: "stopped" }, {}]);
-  const [{ id = "" } = {}] = await backupsOf(name);
+  const id = (await backupsOf(name))[0]?.id ?? "";
   const cwd = await mkdtemp(join(root, "unpacked-"));
   execFileSync("tar", ["--zstd", "-xf", join(store(), id, "disks.tar.zst")], { cwd });
   expect(execFileSync("head", ["-c", "8", "disk-0"], { cwd, encoding: "utf8" })).toBe(LAST_WORDS);
@@ -79,7 +79,7 @@ test.each([
   await typed(`muster ${command} --force`);
   await expectFinalBackup(`${name}-1`);
   // It expires only if it names its group.
-  const [{ id = "" } = {}] = await backupsOf(`${name}-1`);
+  const id = (await backupsOf(`${name}-1`))[0]?.id ?? "";
   expect(JSON.parse(await readFile(join(store(), id, "backup.json"), "utf8"))).toHaveProperty("group");
 });
 
