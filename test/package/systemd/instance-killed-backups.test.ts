@@ -101,5 +101,10 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       expect(await run(`muster instances snapshot ${name}`)).toContain("writes paused for");
       await expect.poll(() => run("pgrep --count --full '(pause|resume)-write[s]' || true"), LONG).toBe("0");
     });
+
+    test("its deletion takes a final backup", async () => {
+      await run(`muster instances modify ${name} --backup-every 24; muster instances delete ${name} --force`);
+      expect(await run(`muster instances backups ${name}`)).toMatch(/scheduled .* stopped/);
+    });
   });
 });
