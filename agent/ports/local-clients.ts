@@ -1,5 +1,5 @@
 /** Both ends of an accepted TCP connection. They are undefined once it has closed. */
-export interface AcceptedConnection {
+interface AcceptedConnection {
   readonly localAddress?: string | undefined;
   readonly localPort?: number | undefined;
   readonly remoteAddress?: string | undefined;
