@@ -98,27 +98,35 @@ function backendsAt(
   });
 }
 
+export interface AddressClients {
+  /** The IP addresses and networks from which the address's users are known to connect. */
+  readonly own: readonly string[];
+  /** Whether a user on this host is a guest on a bridge that obtains its own IP address. */
+  readonly admitsAll: boolean;
+}
+
 /**
- * Returns the IP addresses and networks from which an address's users connect to this host, or null if one of its own is a guest on a
- * bridge that obtains its own. A user on another host is a VM, which keeps its first host's address when it migrates.
+ * Returns who connects to an address of this host. A user on another host is a VM, which keeps its first host's address when it migrates.
  * `source` is the address from which this host connects to itself.
  */
 export function addressClientsOf(
   registry: ClusterView["registry"],
   self: Member,
   { users, source }: { readonly users: readonly Instance[]; readonly source: string },
-): readonly string[] | null {
+): AddressClients {
   const clients = new Set([self.addr, source]);
+  let admitsAll = false;
   for (const user of users) {
     const host = registry.members.get(assignedHostOf(user) ?? "") ?? self;
     const nics = INSTANCE_KINDS[user.kind].isGuest
       ? user.nics.map((nic) => resolveNic(registry, host, nic))
       : [];
     const bridged = nics.filter(({ link }) => link !== "");
-    if (host === self && bridged.some((nic) => fixedAddressOf(nic, bridged) === null)) return null;
+    admitsAll ||= host === self && bridged.some((nic) => fixedAddressOf(nic, bridged) === null);
     for (const address of [host.addr, ...bridged.flatMap(({ ip }) => ip ?? [])]) clients.add(address);
   }
-  return [...[...clients].flatMap((text) => canonicalAddress(text) ?? []).toSorted(byText), CONTAINER_SUBNET];
+  const addresses = [...clients].flatMap((text) => canonicalAddress(text) ?? []).toSorted(byText);
+  return { own: [...addresses, CONTAINER_SUBNET], admitsAll };
 }
 
 /** Only its host's report has a standalone instance's port and health. The instance keeps running while that agent is down. */

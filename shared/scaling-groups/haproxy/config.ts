@@ -107,7 +107,8 @@ function render({ threads, frontends, pools }: HaproxyPlan, servers: Servers, de
   const sections: readonly (readonly [string, readonly string[]])[] = [
     ["global", globalLines(threads, listening, description)],
     ["defaults", DEFAULTS],
-    ["frontend relay", RELAY_FRONTEND],
+    // From 3.3 on, HAProxy refuses a frontend with the name of a backend.
+    ["frontend to-relay", RELAY_FRONTEND],
     ["backend relay", RELAY_BACKEND],
     ...listening.map((one) => [`frontend to-${one.name}`, frontendLines(one)] as const),
     ...pools.map((one) => [`backend ${one.name}`, poolLines(one, servers.get(one.name) ?? [])] as const),

@@ -1,4 +1,4 @@
-import { addressRoutesOf, routesOfTarget } from "#shared/scaling-groups/address-balancers.ts";
+import { addressRoutesOf, routesOfTarget, type AddressClients } from "#shared/scaling-groups/address-balancers.ts";
 import { balancerSpecFor } from "#shared/scaling-groups/balancer-backends.ts";
 import {
   ANY_HOSTS,
@@ -43,8 +43,8 @@ export interface HostSettings {
 export interface Host extends HostSettings {
   readonly member: Member;
   readonly offer: BalancerOffer;
-  /** The addresses that the host serves, each with its clients. See `addressClientsOf`. */
-  readonly addresses: ReadonlyMap<string, readonly string[] | null>;
+  /** The addresses that the host serves, each with its clients. */
+  readonly addresses: ReadonlyMap<string, AddressClients>;
   readonly sites: readonly Site[];
   /** The usable certificates, by host name. */
   readonly certificates: ReadonlyMap<string, { readonly fingerprint: string }>;
@@ -100,15 +100,16 @@ function portParts(view: ClusterView, host: Host): readonly Part[] {
   });
 }
 
-function addressParts(view: ClusterView, { addresses, member }: Host): readonly Part[] {
+function addressParts(view: ClusterView, { addresses, member, trusted }: Host): readonly Part[] {
   return [...addresses].flatMap(([name, clients]) => {
     const { port } = view.registry.addresses.get(name) ?? {};
     if (port === undefined) return [];
     const target = addressTargetOf(view.registry, name);
     const routes = addressRoutesOf(view, target);
+    const workload = target === null ? { id: null, name } : workloadOf(target);
     return {
       frontends: [addressFrontend({ address: member.addr, port }, routes, clients)],
-      pools: addressPools(port, target === null ? { id: null, name } : workloadOf(target), routes),
+      pools: addressPools(port, workload, routes, clients.admitsAll ? [...clients.own, ...trusted] : null),
     };
   });
 }

@@ -1,4 +1,4 @@
-import type { AddressRoutes } from "#shared/scaling-groups/address-balancers.ts";
+import type { AddressClients, AddressRoutes } from "#shared/scaling-groups/address-balancers.ts";
 import type { BalancerSettings } from "#shared/scaling-groups/balancer-policy-settings.ts";
 import {
   CONNECTIONS_MAX,
@@ -10,7 +10,7 @@ import {
   type Pool,
 } from "./config.ts";
 import { poolSection, type PoolSettings } from "./pool-settings.ts";
-import { forwardingRules, HTTP_FRONTEND } from "./request-rules.ts";
+import { forwardingFilter, forwardingRules, HTTP_FRONTEND } from "./request-rules.ts";
 
 // The frontends that lead to one workload: a group's `port`, and an address.
 
@@ -42,14 +42,11 @@ export function portFrontend(
   return { name, binds, connectionsMax: connectionsMax > 0 ? connectionsMax : CONNECTIONS_MAX, lines };
 }
 
-/**
- * Builds an address's frontend. Its clients are the cluster's own, so their requests pass unchanged.
- * @param clients The only IP addresses that may connect; null admits all.
- */
+/** Builds an address's frontend. The requests of the host's own instances pass unchanged, because they may be proxies. */
 export function addressFrontend(
   bind: Bind,
   { isHttp, firstPorts, further }: AddressRoutes,
-  clients: readonly string[] | null,
+  { own, admitsAll }: AddressClients,
 ): Frontend {
   const name = poolOfAddress(bind.port);
   // HAProxy sees the port that a container asked for, before NAT.
@@ -61,10 +58,7 @@ export function addressFrontend(
     ...(isHttp ? [INTERNAL_KEEP_ALIVE] : []),
     `timeout client ${LONGEST_TIMEOUT_MS}ms`,
     ...keepalives("clitcpka"),
-    ...admitting(
-      "own",
-      clients?.map((address) => `src ${address}`),
-    ),
+    ...admitting("own", admitsAll ? undefined : own.map((address) => `src ${address}`)),
     ...admitting(
       "known",
       known?.map((port) => `dst_port ${port}`),
@@ -77,10 +71,15 @@ export function addressFrontend(
   return { name, binds: [bind], connectionsMax: CONNECTIONS_MAX, lines };
 }
 
+/**
+ * Builds an address's pools. They filter the forwarding headers, because a frontend with further ports does not read HTTP.
+ * @param trusted The networks whose forwarding headers pass; null if the frontend admits no others.
+ */
 export function addressPools(
   port: number,
   workload: Pool["workload"],
   routes: AddressRoutes,
+  trusted: readonly string[] | null,
 ): readonly Pool[] {
   const pool = (name: string, own: Pick<PoolSettings, "isHttp" | "monitor">, to: Pool["routes"]): Pool => {
     const { lines, check } = poolSection({
@@ -89,7 +88,8 @@ export function addressPools(
       method: "roundrobin",
       cookie: null,
     });
-    const all = [...lines, ...keepalives("srvtcpka"), ...(own.isHttp ? [INTERNAL_KEEP_ALIVE] : [])];
+    const http = [INTERNAL_KEEP_ALIVE, ...(trusted === null ? [] : forwardingFilter(trusted))];
+    const all = [...lines, ...keepalives("srvtcpka"), ...(own.isHttp ? http : [])];
     return { name, entrance: "address", workload, lines: all, check, size: routes.size, routes: to };
   };
   const { isHttp, monitor, first, further } = routes;

@@ -29,6 +29,7 @@ const GROUPS = {
   api: { https: "Shop.test/api/" },
   admin: { https: { host: "shop.test", path: "/api/admin" } },
   tenants: { https: { host: "*.shop.test", certificate } },
+  front: { env: { SHOP: { address: "shop" } } },
   quiet: { https: { host: "quiet.test", path: "/only", certificate, redirect: false } },
 };
 const FORGED = {
@@ -36,12 +37,21 @@ const FORGED = {
   "x-forwarded-proto": "ftp",
   "x-real-ip": "192.0.2.1",
   forwarded: "for=a",
+  ...Object.fromEntries(
+    [
+      "x-forwarded-host x-forwarded-prefix x-forwarded forwarded-for x-original-forwarded-for x-original-url",
+      "x_forwarded_for x.forwarded.for x_real_ip client-ip x-client-ip true-client-ip cf-connecting-ip x-scheme",
+    ].flatMap((names) => names.split(" ").map((name) => [name, "forged"])),
+  ),
 };
+/** These only look like forwarding headers. */
+const HARMLESS = { "x-client-id": "a", "x-amz-meta-client-ip": "a", "x-forwarding": "a" };
 const view = clusterWith({
   scaling_groups: Object.fromEntries(
     Object.entries(GROUPS).map(([name, spec]) => [name, { image: "app", ...spec }]),
   ),
 });
+const ADDRESS_PORT = view.registry.addresses.get("shop")?.port ?? expect.unreachable();
 const checks: IncomingHttpHeaders[] = [];
 /** Each group's instance returns its name and the request's headers. */
 const servers = new Map(
@@ -62,7 +72,7 @@ let pem: string;
 
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-sites-"));
-  for (const port of [80, 443, 8080]) ports.set(port, await freePort());
+  for (const port of [80, 443, 8080, ADDRESS_PORT]) ports.set(port, await freePort());
   await Promise.all(servers.values().map((server) => once(server.listen(0, "127.0.0.1"), "listening")));
   const issued = await issueTestCertificate({ name: "a", hosts: ["shop.test", "*.shop.test", "quiet.test"] });
   pem = issued.certificate + issued.key;
@@ -189,25 +199,37 @@ test("an HTTP/2 client may upload megabytes per round trip", async () => {
   expect(initialWindowSize).toBeGreaterThanOrEqual(2 ** 21);
 });
 
+async function forwardingOf(url: string) {
+  const { seen } = await request(url, { ...FORGED, ...HARMLESS });
+  expect(seen?.headers).toMatchObject(HARMLESS);
+  return Object.fromEntries(Object.entries(seen?.headers ?? {}).filter(([name]) => name in FORGED));
+}
+
 const OWN = { "x-forwarded-for": "127.0.0.1" };
 const PASSED = { ...FORGED, "x-forwarded-for": "192.0.2.1, 127.0.0.1" };
 test.each([
-  [[], { ...OWN, "x-forwarded-proto": "https" }, PASSED],
+  [[], { ...OWN, "x-forwarded-proto": "https" }, OWN],
   [["10.0.0.0/8"], { ...OWN, "x-forwarded-proto": "https" }, OWN],
   [["fd00::/8", "127.0.0.0/8"], PASSED, PASSED],
 ])(
   "with the trusted proxies %j, instances get the right forwarding headers",
   async (trusted, ...expected) => {
     await serve({ trusted });
-    const forwardingOf = async (url: string) => {
-      const { seen } = await request(url, FORGED);
-      return Object.fromEntries(Object.entries(seen?.headers ?? {}).filter(([name]) => name in FORGED));
-    };
     expect([await forwardingOf("https://shop.test/"), await forwardingOf("http://shop.test:8080/")]).toEqual(
       expected,
     );
   },
 );
+
+test.each([
+  ["its own instances", { own: ["127.0.0.1"], admitsAll: false }, [], FORGED],
+  ["its own instances among others", { own: ["127.0.0.1"], admitsAll: true }, [], FORGED],
+  ["a trusted proxy", { own: ["10.0.0.1"], admitsAll: true }, ["127.0.0.0/8"], FORGED],
+  ["no other client", { own: ["10.0.0.1"], admitsAll: true }, [], {}],
+])("an address passes the forwarding headers of %s", async (_who, clients, trusted, expected) => {
+  await serve({ trusted, addresses: new Map([["shop", clients]]) });
+  expect(await forwardingOf(`http://shop.test:${ADDRESS_PORT}/`)).toEqual(expected);
+});
 
 test("new workloads are served at IPv6 addresses too, and older ones on request", async () => {
   const urls = ["https://shop.test/", "http://shop.test:8080/", "http://shop.test/"];

@@ -23,5 +23,5 @@ test.each([
   const user = { kind, host, nics: [nic] } as unknown as Instance;
   expect(
     addressClientsOf(state, state.members.get("peer-1") as Member, { users: [user], source: "10.0.0.99" }),
-  ).toEqual(others && [...[...OWN, ...others].toSorted(), "169.254.64.0/18"]);
+  ).toEqual({ own: [...[...OWN, ...(others ?? [])].toSorted(), "169.254.64.0/18"], admitsAll: others === null });
 });
