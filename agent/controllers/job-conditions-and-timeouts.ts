@@ -15,6 +15,7 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { awaitedStep, liveJobs, nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import type { Job, JobStep } from "#shared/registry/records/job.ts";
 import { READY_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
+import { AWAIT_BALANCERS_TASK } from "#shared/scaling-groups/balancer-wait.ts";
 import { AWAIT_HEALTH_TASK } from "#shared/instances/health-wait.ts";
 
 interface Deps {
@@ -42,7 +43,9 @@ const FAIL_FAST_GRACE_MS = 3000;
 const RELEASE_TASKS: readonly string[] = [AWAIT_REFERENCES_TASK, AWAIT_EXIT_TASK];
 const SILENCE_MS_MAX = new Map([
   ...FAIL_FAST_TASKS.map((work) => [work, FAIL_FAST_GRACE_MS] as const),
-  ...[...RELEASE_TASKS, AWAIT_HEALTH_TASK].map((work) => [work, HOST_SILENCE_MS_MAX] as const),
+  ...[...RELEASE_TASKS, AWAIT_HEALTH_TASK, AWAIT_BALANCERS_TASK].map(
+    (work) => [work, HOST_SILENCE_MS_MAX] as const,
+  ),
 ]);
 
 /**

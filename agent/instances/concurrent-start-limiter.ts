@@ -2,7 +2,7 @@ import PQueue from "p-queue";
 
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 
-const STARTING_MAX = 8;
+export const STARTING_MAX = 8;
 
 /**
  * Limits how many instances of a host start at once. A start must begin within the lease that it has taken, so it waits here first,
@@ -10,10 +10,6 @@ const STARTING_MAX = 8;
  */
 export class StartSlots {
   readonly #queue = new PQueue({ concurrency: STARTING_MAX, timeout: INSTANCE_LEASE_MS });
-
-  get isFull(): boolean {
-    return this.#queue.pending >= STARTING_MAX;
-  }
 
   acquire(signal: AbortSignal): Promise<Disposable> {
     return new Promise((resolve, reject) => {

@@ -1,6 +1,7 @@
 import { isUtf8 } from "node:buffer";
 
 import { listenerFor, listenersOn } from "#agent/host/supervision/listening-sockets.ts";
+import { HostDelay } from "#agent/lib/host-delay.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Logins, Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -106,16 +107,25 @@ export class EnvironmentResolver {
     return { ...listeningOf(instance, ownAddress()), names };
   }
 
-  /** Waits for the load balancers behind an instance's addresses, which start when it is assigned to this host. */
-  async untilServed(user: Pick<Instance, "env" | "uses">, signal: AbortSignal): Promise<void> {
+  /**
+   * Waits a while for the load balancer behind an instance's addresses, which starts when it is assigned to this host.
+   * @param whyNoBalancer Returns why further waiting would not help, or null if it may.
+   */
+  async untilServed(
+    user: Pick<Instance, "env" | "uses">,
+    whyNoBalancer: () => string | null,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { registry, clock, ownAddress } = this.#deps;
     for (const name of targetsOf(registry.state, user).addresses) {
       const [{ port }, deadlineMs] = [this.#address(name), clock.monotonicMs() + BALANCER_START_MS_MAX];
       while (listenerFor(await listenersOn(port), ownAddress()) === null) {
-        if (clock.monotonicMs() >= deadlineMs)
-          throw new Error(
-            `no load balancer serves the address of ${name} on port ${port}; install haproxy, or see the agent's log`,
-          );
+        if (clock.monotonicMs() >= deadlineMs) {
+          const obstacle = whyNoBalancer();
+          throw obstacle === null
+            ? new HostDelay(`waiting for the load balancer to serve the address of ${name} on port ${port}`)
+            : new Error(`no load balancer serves the address of ${name}: ${obstacle}`);
+        }
         await clock.sleep(BALANCER_POLL_MS, signal);
       }
     }
@@ -198,7 +208,7 @@ export class EnvironmentResolver {
       throw new Error(`the secret ${name} does not exist; see \`muster secrets set\``);
     const value = secrets.open(stored.ciphertext, secretContext(name));
     if (value === null)
-      throw new Error(`this host lacks the key of the secret ${name}, and is requesting it`);
+      throw new HostDelay(`this host lacks the key of the secret ${name}, and is requesting it`);
     return Buffer.from(value, "base64");
   }
 

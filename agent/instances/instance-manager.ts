@@ -79,7 +79,13 @@ import { LeftoverCleaner } from "./leftover-cleaner.ts";
 import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
 import type { EnvironmentResolver } from "./environment-resolver.ts";
 import { HaproxyInstallation } from "./balancers/haproxy-installation.ts";
-import { BALANCERS_OFF, balancerOfferOf, type BalancerOffer } from "#shared/scaling-groups/balancer-hosts.ts";
+import {
+  ANY_HOSTS,
+  BALANCERS_OFF,
+  balancerOfferOf,
+  listenAddressOf,
+  type BalancerOffer,
+} from "#shared/scaling-groups/balancer-hosts.ts";
 import type { BalancerReport } from "#shared/model/balancer-report.ts";
 import { watchOptIns } from "./images/image-opt-in.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
@@ -267,7 +273,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const supervisor = this.#stack.use(new Supervisor({ clock, log }));
     this.#hostDrivers = this.#stack.use(hostDrivers);
     this.#drivers = hostDrivers.drivers;
-    this.#provisioning = provisioningOf(deps, hostDrivers);
+    this.#provisioning = provisioningOf({ ...deps, whyNoBalancer: () => this.#whyNoBalancer() }, hostDrivers);
     const { provide, redact } = this.#provisioning;
     this.insideChecks = insideChecksOf({ registry, redact, drivers: hostDrivers });
     this.#osInstaller = new OsInstaller({ registry, clock, self }, hostDrivers.definitions);
@@ -557,6 +563,12 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#changes[Symbol.dispose]();
     await Promise.all([...this.#reconcilers.values()].map((reconciler) => reconciler[Symbol.asyncDispose]()));
     await this.#stack.disposeAsync();
+  }
+
+  #whyNoBalancer(): string | null {
+    if (listenAddressOf(this.balancerOffer, ANY_HOSTS) === null)
+      return this.#haproxy.isFound ? "this host runs none; see balancer_listen" : "install haproxy";
+    return (this.#balancing?.isRejected && this.#balancing.failure) ?? null;
   }
 
   get #offersImages(): boolean {

@@ -1,4 +1,5 @@
 import { Loop } from "#agent/lib/clock/loop.ts";
+import { isHostDelay } from "#agent/lib/host-delay.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { exitReasonOf, INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -19,6 +20,8 @@ interface Deps extends StepDeps {
 /** An exit within this time after a start is reported to the job that started the instance. */
 const EARLY_EXIT_WINDOW_MS = 500;
 const EARLY_EXIT_POLL_MS = 50;
+/** How long a job waits for an instance that its host delays. The instance itself keeps waiting. */
+const JOB_DELAY_MS_MAX = 120_000;
 
 /** Runs one instance's reconcile loop, keeps its report, and lets jobs wait for it or hold it. */
 export class InstanceReconciler implements AsyncDisposable {
@@ -28,6 +31,10 @@ export class InstanceReconciler implements AsyncDisposable {
   readonly #steps: ReconcileSteps;
   readonly #waiting = new Set<(outcome: ReconcileOutcome) => void>();
   #report: InstanceReport | null = null;
+  /** The outcome that the report describes. */
+  #outcome: ReconcileOutcome | null = null;
+  /** Since when each iteration has ended with a delay of this host. */
+  #delayedSinceMs: number | null = null;
   /** Tail of the queue that serializes reconcile iterations and exclusive operations. */
   #queueTail: Promise<unknown> = Promise.resolve();
   /** Active `hold` handles. The instance stays stopped while there are any. */
@@ -41,6 +48,11 @@ export class InstanceReconciler implements AsyncDisposable {
       reportedState: () => this.#report?.state,
       reportedFailure: () => this.#report?.why ?? "",
       reportMaking: () => this.#updateReport({ state: "making", settled: false, waitMs: 0 }),
+      reportStarting: () => {
+        const { state, hasFailedToStart } = this.#report ?? {};
+        if (state !== "starting" && state !== "making" && !hasFailedToStart)
+          this.#updateReport(RECONCILE_AGAIN);
+      },
     });
     this.#loop = new Loop(deps, (signal) => this.#enqueue(() => this.#reconcile(signal)), {
       onError: (err) => deps.log.error({ err }, "failed to reconcile an instance"),
@@ -145,14 +157,11 @@ export class InstanceReconciler implements AsyncDisposable {
   async #reconcile(signal: AbortSignal): Promise<number> {
     const waiting = [...this.#waiting];
     this.#waiting.clear();
-    const outcome = await this.#steps.next(signal).catch((error: unknown): ReconcileOutcome => {
-      if (error instanceof StaleRegistryError) return RECONCILE_AGAIN;
-      const why = errorMessage(error);
-      if (why !== this.#report?.why)
-        this.#deps.log.warn({ err: error }, "failed to reconcile an instance; retrying");
-      const lost = error instanceof DisksLostError ? error.disks : [];
-      return { state: "failed", why, lost, settled: true, waitMs: RETRY_MS };
-    });
+    const delayedSinceMs = this.#delayedSinceMs ?? this.#deps.clock.monotonicMs();
+    this.#delayedSinceMs = null;
+    const outcome = await this.#steps
+      .next(signal)
+      .catch((error: unknown) => this.#outcomeOf(error, delayedSinceMs));
     this.#updateReport(outcome);
     // Callers that began waiting during this reconcile iteration get the next one's outcome.
     if (outcome.state === null && !outcome.isStandby && this.#waiting.size === 0) this.#deps.onGone();
@@ -160,7 +169,28 @@ export class InstanceReconciler implements AsyncDisposable {
     return outcome.waitMs;
   }
 
+  /** A delay of this host is no failure of an instance that should run: it keeps running, or waits for its start. */
+  #outcomeOf(error: unknown, delayedSinceMs: number): ReconcileOutcome {
+    if (error instanceof StaleRegistryError) return RECONCILE_AGAIN;
+    const [{ clock, log, self }, why] = [this.#deps, errorMessage(error)];
+    if (why !== this.#report?.why) log.warn({ err: error }, "failed to reconcile an instance; retrying");
+    const { wanted: desired, host, deleting } = this.#instance ?? {};
+    if (isHostDelay(error) && desired === "up" && host === self && !deleting && this.#holders.size === 0) {
+      this.#delayedSinceMs = delayedSinceMs;
+      const settled = clock.monotonicMs() - delayedSinceMs >= JOB_DELAY_MS_MAX;
+      return {
+        ...(this.#outcome?.state === "up" ? this.#outcome : RECONCILE_AGAIN),
+        why,
+        settled,
+        waitMs: RETRY_MS,
+      };
+    }
+    const lost = error instanceof DisksLostError ? error.disks : [];
+    return { state: "failed", why, lost, settled: true, waitMs: RETRY_MS };
+  }
+
   #updateReport(outcome: ReconcileOutcome): void {
+    this.#outcome = outcome;
     const { state, why = "", limits, port, furtherPorts, isHeld, exposure, outdated, lost = [] } = outcome;
     const before = JSON.stringify(this.#report);
     const instance = this.#instance;

@@ -20,6 +20,8 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly images?: Pick<RegistryImages, "directoryFor">;
   readonly environment?: EnvironmentResolver;
+  /** Returns why this host's load balancer will not start by itself, or null if it may. */
+  readonly whyNoBalancer?: () => string | null;
 }
 
 interface Host extends Pick<HostDrivers, "systems" | "registryImages" | "exposureOf"> {
@@ -39,7 +41,10 @@ export interface Provisioning {
 }
 
 /** Collects what an instance gets from the registry at its start. Root's opt-in is enforced here, on the host. */
-export function provisioningOf({ registry, images, environment }: Deps, host: Host): Provisioning {
+export function provisioningOf(
+  { registry, images, environment, whyNoBalancer = () => null }: Deps,
+  host: Host,
+): Provisioning {
   return {
     async provide(instance, signal) {
       const { uuid, system: image, kind, env, files = {}, command = [] } = instance;
@@ -61,7 +66,7 @@ export function provisioningOf({ registry, images, environment }: Deps, host: Ho
         throw new Error(`this host does not allow ${what}; as root, create ${IMAGES_OPT_IN_FILE}`);
       }
       const imageDirectory = isStored ? await images?.directoryFor(uuid, image, signal) : undefined;
-      await environment?.untilServed(instance, signal);
+      await environment?.untilServed(instance, whyNoBalancer, signal);
       const resolved = environment?.resolve(withSecretFiles({ env, files })) ?? {
         environment: {},
         secretFiles: {},

@@ -104,8 +104,10 @@ interface StepOwner {
   reportedState(): InstanceReport["state"] | undefined;
   /** Why the last iteration failed. Empty if it did not. */
   reportedFailure(): string;
-  /** Reports that disks are being fetched or installed, or that the start is queued, which may take long. */
+  /** Reports that disks are being fetched or installed, which may take long. */
   reportMaking(): void;
+  /** Reports that the instance waits for this host from now on, unless its last start has failed. */
+  reportStarting(): void;
 }
 
 /** Thrown when the local registry turns out to be stale. Restarts the reconcile iteration. */
@@ -332,6 +334,7 @@ export class ReconcileSteps {
   async #start(instance: Instance, driver: Driver, signal: AbortSignal): Promise<ReconcileOutcome> {
     const { registry, clock, log, leases, storage, self, provisioning } = this.#deps;
     const timings = new StartTimings(clock);
+    this.#owner.reportStarting();
     await driver.kill(this.#uuid);
     await this.#deps.primary.release();
     const paths = await this.#ensureDisks(instance, signal);
@@ -344,9 +347,6 @@ export class ReconcileSteps {
     // An exempt instance needs no quorum. If there is one, it may say that the instance was replaced during a reboot.
     if (leases.isExempt(this.#uuid))
       await registry.readBarrier({ timeoutMs: CATCH_UP_TIMEOUT_MS }).catch(() => undefined);
-    // The leader takes an instance that stays unreported for one whose host does not respond.
-    if (this.#deps.startSlots?.isFull && this.#owner.reportedState() === undefined)
-      this.#owner.reportMaking();
     using _slot = await this.#deps.startSlots?.acquire(signal);
     let untilMs: number | null = null;
     if (needsFence(registry.state, instance)) {

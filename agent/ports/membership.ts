@@ -1,3 +1,4 @@
+import type { AgentListener } from "#shared/model/agent-listeners.ts";
 import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostFacts } from "#shared/model/host-facts.ts";
@@ -30,6 +31,7 @@ export interface HostReport {
   readonly releases?: Readonly<Record<string, EngineRelease>>;
   /** Replaces `releases` for the engines with several major versions on one host. */
   readonly installations?: EngineInstallations;
+  readonly listeners?: readonly AgentListener[];
   /** Ports next in line for database allocation that other programs on the host already use. */
   readonly takenPorts?: readonly number[];
   /** Replica set ports that are unavailable to applications on the host. */

@@ -1,7 +1,9 @@
 import type { Listeners } from "#agent/api/socket-listeners.ts";
+import { balancerWaitHandler } from "#agent/instances/balancers/balancer-wait-task.ts";
 import type { Balancers } from "#agent/instances/balancers/host-balancers.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
+import { agentListenersOf } from "#agent/config/agent-listeners.ts";
 import type { Config } from "#agent/config/config.ts";
 import { LiveSettings } from "#agent/config/live-settings.ts";
 import type { LocalSettings } from "#agent/config/raw-settings.ts";
@@ -254,6 +256,7 @@ function startHostReporting(
     departure,
     hostIssues,
     settings,
+    listeners: () => agentListenersOf(settings.config),
   };
   const declared = (): readonly DeclaredEngine[] => databases.declared;
   stack.use(reports).start();
@@ -285,7 +288,7 @@ async function startDatabaseAccess(
 
 async function startWorkloads(
   { settings, clock, stack, part }: WiringContext,
-  { replica, mesh, logins, engines }: ClusterComponents,
+  { replica, mesh, membership, logins, engines }: ClusterComponents,
   { bootstrap }: ApiComponents,
   {
     firewall,
@@ -329,6 +332,7 @@ async function startWorkloads(
     ...databaseCreator.taskHandlers,
     ...instances.taskHandlers,
     ...releaseTasks,
+    balancerWaitHandler({ ...parts, transport: mesh, membership, balancers }),
     storeIncarnations.taskHandler,
     ...lvm,
     deletionHook,

@@ -41,6 +41,7 @@ import type { RegistryNodeDeps } from "#agent/cluster/registry/dependency-interf
 import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-defaults.ts";
 import { RegistryNode } from "#agent/cluster/registry/registry-node.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
+import type { AgentListener } from "#shared/model/agent-listeners.ts";
 import { sizesOf, type OwnMemberFacts } from "#shared/cluster/bootstrap/member-record-updates.ts";
 import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
@@ -319,6 +320,8 @@ export function publishHostState(
     readonly sentinel?: LocalSentinel;
     readonly proxy?: LocalPorts;
     readonly settings?: LocalSettingsReport;
+    /** The agent's own sockets, which change with `settings`. */
+    readonly listeners?: () => readonly AgentListener[];
     readonly hostIssues?: LocalHostIssues;
     readonly backupStore?: LocalBackupStore;
     readonly shutdown?: HostShutdown;
@@ -372,6 +375,7 @@ export function publishHostState(
       ...(proxy === undefined || proxy.closed.length === 0 ? {} : { closedPorts: proxy.closed }),
       ...(hostIssues === undefined ? {} : { troubles: hostIssues.current }),
       ...(settings === undefined ? {} : { settings: settings.report }),
+      ...(deps.listeners && { listeners: deps.listeners() }),
       ...(backupStore?.report && { backupStore: backupStore.report }),
     };
     membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...optionalFields });

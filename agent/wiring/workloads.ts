@@ -24,6 +24,7 @@ import { Services } from "#agent/services/service-manager.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { RegistryImages } from "#agent/instances/images/registry-images.ts";
+import { agentListenersOf } from "#agent/config/agent-listeners.ts";
 import type { Config } from "#agent/config/config.ts";
 import { WorkloadFirewall, type FirewallOptions } from "#agent/host/firewall/workload-firewall.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
@@ -224,12 +225,7 @@ export function openFirewall(
 ): WorkloadFirewall {
   const select = (config: Config): FirewallOptions => ({
     networks: config.admittedNetworks,
-    ownPorts: [
-      ...config.api.listen,
-      ...config.mesh.listen,
-      ...config.sentinel.listen,
-      ...config.database.healthListen,
-    ].flatMap((at) => ("port" in at ? at.port : [])),
+    ownPorts: agentListenersOf(config).map(({ port }) => port),
     hasPrivatePorts: config.database.isPortListenDefault,
     file: join(config.dataDir, "firewall.json"),
     loadedFile: FIREWALL_RULES_FILE,

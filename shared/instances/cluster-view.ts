@@ -1,3 +1,4 @@
+import type { AgentListener } from "#shared/model/agent-listeners.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostFacts } from "#shared/model/host-facts.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
@@ -16,6 +17,7 @@ interface HostView {
     readonly engines?: readonly string[];
     readonly releases?: Readonly<Record<string, EngineRelease>>;
     readonly installations?: EngineInstallations;
+    readonly listeners?: readonly AgentListener[];
     readonly takenPorts?: readonly number[];
     readonly shutdown?: ShutdownNotice;
     readonly troubles?: readonly HostIssue[];

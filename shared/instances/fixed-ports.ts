@@ -9,8 +9,12 @@ export function requestedPortOf({ params }: Partial<Pick<Instance, "params">>): 
   return Number.isInteger(port) && port > 0 && port <= 65_535 ? port : null;
 }
 
+interface Networking extends Pick<Instance, "kind"> {
+  readonly nics: readonly Pick<Instance["nics"][number], "link" | "network">[];
+}
+
 /** Whether an instance's ports are its host's. A VM, and a container on a bridge, have their own. */
-export function usesHostPorts({ kind, nics }: Pick<Instance, "kind" | "nics">): boolean {
+export function usesHostPorts({ kind, nics }: Networking): boolean {
   return (
     kind === "process" ||
     (kind === "container" && nics.every(({ link, network }) => (link ?? network) === null))
@@ -18,9 +22,7 @@ export function usesHostPorts({ kind, nics }: Pick<Instance, "kind" | "nics">): 
 }
 
 /** Returns the port of its host that an instance needs for itself. */
-export function fixedPortOf(
-  instance: Pick<Instance, "kind" | "nics"> & Partial<Pick<Instance, "params">>,
-): number | null {
+export function fixedPortOf(instance: Networking & Partial<Pick<Instance, "params">>): number | null {
   return usesHostPorts(instance) ? requestedPortOf(instance) : null;
 }
 

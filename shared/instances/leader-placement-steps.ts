@@ -15,7 +15,8 @@ import { awaitDeparture, moveInstance } from "./move-plans.ts";
 import { receiveInstance } from "./cross-cluster-moves.ts";
 import { replaceDisks, REPLACE_DISKS_MODES } from "./rebuild-disk-mirror.ts";
 import type { ClusterView } from "./cluster-view.ts";
-import { failedPlan, lockOf, PLAN_MS_MAX, type InstancePlan } from "./job-steps.ts";
+import { whyAgentPortOfInstance } from "./agent-ports.ts";
+import { failedPlan, lockOf, PLAN_MS_MAX, refusedPlan, type InstancePlan } from "./job-steps.ts";
 import { createInstance, importInstance, recreateDisks, type NewInstance } from "./operation-plans.ts";
 
 // Instance orders that need a host. The leader chooses it when the order is due, so that capacity is never allocated
@@ -70,7 +71,12 @@ const kind = <S extends TObject>(one: Kind<S>): Kind<S> => one;
 const KINDS = {
   create_instance: kind({
     body: Type.Object(NewInstanceFields),
-    plan: (view, { wish: spec }, constraints) => createInstance(view, spec, constraints),
+    plan: (view, { wish: spec }, constraints) => {
+      const reserved = whyAgentPortOfInstance(view, spec, constraints.among);
+      return reserved === null
+        ? createInstance(view, spec, constraints)
+        : refusedPlan(`create ${spec.name}`, reserved);
+    },
   }),
   run_before_release: kind({
     body: Type.Object({

@@ -17,6 +17,8 @@ import { withAddresses, withMacs, type NicRequest } from "./nics.ts";
 import { coldMoveSteps } from "./move-plans.ts";
 import { osVerificationSteps } from "./os-definitions.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+import { whyAgentPortOfInstance } from "./agent-ports.ts";
+import { fixedPortOf } from "./fixed-ports.ts";
 import {
   isHostResponsive,
   catchUpStep,
@@ -211,6 +213,10 @@ export function changeInstance(
   const refusal = imageChangeRefusal(view, instance, changes);
   if (refusal !== null) return refusal;
   const { nics, ...others } = changes;
+  const changed = { ...instance, params: changes.params ?? instance.params };
+  const reserved =
+    fixedPortOf(changed) === fixedPortOf(instance) ? null : whyAgentPortOfInstance(view, changed);
+  if (reserved !== null) return refusedPlan(`change ${instance.name}`, reserved);
   const nicChanges = nics === undefined ? {} : { nics: withMacs(view.registry, nics) };
   const change: Command = { type: "instance.change", uuid, ...others, ...nicChanges };
   const host = hostOf(view, instance);

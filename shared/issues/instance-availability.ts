@@ -126,7 +126,7 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
       return faulty("silent", `host ${name} does not respond`, unseenMs === null ? null : now - unseenMs);
     if (report === null) return idle;
     const { reports, issues } = reportsOf(host);
-    const { state, end, isHeld } = reports.get(instance.uuid) ?? {};
+    const { state, end, isHeld, why } = reports.get(instance.uuid) ?? {};
     const issue = issues.find(({ of }) => of === instanceRunId(instance));
     if (issue?.kind === "instance_unhealthy")
       return {
@@ -141,6 +141,7 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
         hasFinished: hasFinished(reports.get(instance.uuid)),
       };
     if (state === "up" || state === "stopping") return { ...idle, isServing: true };
+    if (state === "starting" && why) return faulty("starting", `host ${name} has not started it yet: ${why}`);
     // A requested start is no outage, nor is one quick restart after an exit. The host reports if either keeps failing.
     const isNew = instance.former === null && now - instance.changedAt < PAUSE_MS_MAX;
     const isRequested =
@@ -240,9 +241,13 @@ function groupIssues(
       ),
     ),
   ];
+  // A warning means that the instance was stopped, or else that it waits for its host.
+  const isDown = (node: GroupNode): boolean =>
+    node.status === "error" ||
+    (node.status === "warning" && registry.instances.get(node.instance)?.wanted === "up");
   // A node may still be marked as failed while its host returns, so only the host's own word justifies a replacement.
   const isReturning = observed.some(
-    ({ node, fault }) => node.status === "error" && fault !== "failing" && fault !== "removed",
+    ({ node, fault }) => isDown(node) && fault !== "failing" && fault !== "removed",
   );
   const mayReplace = hasFailed && !isReturning && hasCurrentFacts(context, hosts);
   const waits = group.desiredState?.reason === "all_unhealthy";
@@ -264,7 +269,7 @@ function groupIssues(
           command: `muster scaling-groups show ${cliNameOrId(name, id)}`,
         }),
   };
-  const isStopped = cause === null && !nodes.some((node) => node.status === "error");
+  const isStopped = cause === null && !nodes.some(isDown);
   if (serving === 0 && desired > 0 && !isStopped)
     return [
       {

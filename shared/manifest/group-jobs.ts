@@ -4,6 +4,7 @@ import {
   orderJobSpec,
   type ActionRequest,
 } from "#shared/scaling-groups/action-job-specs.ts";
+import { awaitBalancersSteps } from "#shared/scaling-groups/balancer-wait.ts";
 import { changeStep, waitStep, type GroupChange } from "#shared/scaling-groups/reconciler/group-orders.ts";
 import { computeResize, exactSize } from "#shared/scaling-groups/resize-calculation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -33,9 +34,13 @@ export function creationJob(
   const { owner } = context;
   const request = { ...context, path: [], action: action.action };
   const subject = clusterSubject({ ...owner, timeoutS: group.timeout_s });
+  const isBalanced =
+    group.https !== undefined ||
+    Object.values(group.policies).some(({ type }) => type === "senlin.policy.loadbalance");
   const steps = [
     ...beforeReleaseSteps(request, { kind: "group", ...owner }, group),
     ...definitionSteps(request, group),
+    ...(isBalanced ? awaitBalancersSteps(context.view) : []),
     waitStep(action.action, [owner.id]),
   ];
   return actionJobSpec(action, "CLUSTER_CREATE", subject, steps);

@@ -29,6 +29,11 @@ import { applyDatabasesAndSharding, shardingSection } from "./sections/sharding.
 import { tasksSection } from "./sections/tasks.ts";
 import { usersSection } from "./sections/users.ts";
 import { applyWorkloads, requireTargetsStay } from "./workload-order.ts";
+import {
+  awaitBalancersSteps,
+  changesBalancers,
+  standingRejectionOf,
+} from "#shared/scaling-groups/balancer-wait.ts";
 import { waitStep } from "#shared/scaling-groups/reconciler/group-orders.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import { groupWaitOf } from "#shared/registry/queries/reconciled-groups.ts";
@@ -75,6 +80,8 @@ export function* planManifest(
   const manifest = addPulledImages(draft, deployer ? deployerManifest(draft.state, given) : given);
   for (const section of SECTIONS) if (!section.followsRollouts) yield* section.apply?.(draft, manifest) ?? [];
   const { action, awaitedGroups: groups } = draft;
+  const steps = changesBalancers(draft.before.registry, draft.state) ? awaitBalancersSteps(draft.view) : [];
+  if (steps.length > 0) draft.stages.push({ text: "wait for the load balancers", steps });
   if (groups.size > 0)
     draft.stages.push({
       text: `wait for ${formatNameList([...groups.values()])}`,
@@ -87,12 +94,25 @@ export function* planManifest(
   if (options.prunes) requireTargetsStay(draft);
   guardOtherCluster(draft, manifest);
   requireChallengePort(draft);
+  requireBalancers(draft, manifest);
   if (deployer) requireOwnImages(draft.before.registry, draft.state, deployer);
   noteDefaultMemory(draft, manifest);
   draft.notes.push(...(deployer ? retentionNotes(draft) : clusterNotes(draft, manifest)));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
   throw new AppError("change_refused", { what: "apply the manifest", reason });
+}
+
+/** Applying a manifest again must not succeed while HAProxy rejects it. A change may be the remedy. */
+function requireBalancers(
+  { before, changes }: Draft,
+  { scaling_groups = {}, instances = {} }: Manifest,
+): void {
+  const isBalanced =
+    Object.values(scaling_groups).some(({ port, https, policies }) => port ?? https ?? policies) ||
+    Object.values(instances).some(({ https }) => https);
+  const rejection = changes.length === 0 && isBalanced ? standingRejectionOf(before) : null;
+  if (rejection !== null) throw new AppError("change_refused", rejection);
 }
 
 /** Most of these notes may name any object of the cluster. */

@@ -1,3 +1,6 @@
+import { whyAgentPort } from "#shared/instances/agent-ports.ts";
+import { fixedPortOf } from "#shared/instances/fixed-ports.ts";
+import { allocationRequestOf } from "#shared/scaling-groups/template-allocation-request.ts";
 import type { DocumentPath } from "#shared/contract/check-document.ts";
 import { clusterOrderStep } from "#shared/scaling-groups/action-job-specs.ts";
 import { resolveVipAddress, whyNoHttps } from "#shared/scaling-groups/balancer-backends.ts";
@@ -15,6 +18,7 @@ import { shortened } from "./group-shorthand.ts";
 import { profileSpecOf, type DefinedGroup } from "./group-template.ts";
 import {
   describeScalingGroup,
+  instanceTemplateOf,
   namedBindings,
   policyCreation,
   profileCreation,
@@ -42,6 +46,7 @@ export function definitionSteps(
   const existing = view.registry.scalingGroups.get(owner.id);
   const { size, min, max, timeout_s, metadata, config, health = null, update = {} } = desired;
   requireAddressable(request, desired, existing);
+  requireNoAgentPort(request, desired, existing);
   const { type: _type, ...creation } = profileCreation(owner, desired);
   const known = existing === undefined ? undefined : profileLike(view, existing, desired);
   const bindings = bindingsOf(request, desired, existing);
@@ -101,6 +106,22 @@ function requireAddressable(
   if (https === undefined || isSame(https, existing?.desiredState?.https)) return;
   const rule = whyNoHttps(view, owner);
   if (rule !== null) throw invalid([...path, "https"], rule);
+}
+
+/** Throws if the instances would get a new fixed port that an agent has. */
+function requireNoAgentPort(
+  { view, path }: GroupRequest,
+  desired: DefinedGroup,
+  existing?: ScalingGroup,
+): void {
+  const portOf = (group: DefinedGroup): number | null => {
+    const template = instanceTemplateOf(view, group);
+    return typeof template === "string" ? null : fixedPortOf(allocationRequestOf(template, 0));
+  };
+  const port = portOf(desired);
+  const rule = whyAgentPort(view, port);
+  if (rule !== null && (existing === undefined || port !== portOf(describeScalingGroup(view, existing))))
+    throw invalid(path, rule);
 }
 
 /** Whether a smaller size needs Senlin's script, for a deletion policy's hook, grace period or detaching. */

@@ -15,5 +15,7 @@ export const BalancerReport = Type.Object({
   unserved: Type.Array(Type.String({ maxLength: 64 }), { maxItems: BALANCER_PROBLEMS_MAX }),
   /** Why the load balancer does not run its current configuration. */
   failure: Type.Optional(Type.String({ maxLength: BALANCER_FAILURE_CHARS_MAX })),
+  /** Set if that is because HAProxy rejects it. */
+  isRejected: Type.Optional(Type.Literal(true)),
 });
 export type BalancerReport = Readonly<Static<typeof BalancerReport>>;

@@ -51,11 +51,12 @@ export function withPacedRecovery(
   ]);
 }
 
-/** Spares an instance that probably runs or is held, and the disks of one that only fails its health check. */
+/** Spares an instance that probably runs, is held or waits for its host, and the disks of one that only fails its health check. */
 export function mayRecover(condition: NodeCondition | undefined): boolean {
   const hasDisks = (condition?.view?.instance.disks.length ?? 0) > 0;
   return (
     !condition?.awaitsAgent &&
+    !condition?.awaitsHost &&
     condition?.hold === undefined &&
     !(hasDisks && condition?.seen.state === "unready")
   );

@@ -1,5 +1,8 @@
+import { whyAgentPort } from "#shared/instances/agent-ports.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { isWildcard } from "#shared/lib/ip-address.ts";
+import { claimedPorts } from "#shared/registry/queries/database-claims.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { Binding, ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -11,7 +14,7 @@ import { acmeNamesOf } from "#shared/registry/queries/site-certificates.ts";
 import { describeSite, sitesOf } from "#shared/registry/queries/sites.ts";
 import { HTTP_PORT, HTTPS_PORT } from "#shared/model/https.ts";
 import { ANY_HOSTS, balancerBindingOf, listenAddressOf } from "./balancer-hosts.ts";
-import { effectivePolicies } from "./effective-policies.ts";
+import { effectivePolicies, groupOnPort } from "./effective-policies.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
 import { isFailureUnseen } from "./node-status.ts";
 import { policyType, propertiesOf } from "./profile-policy-validation.ts";
@@ -118,7 +121,12 @@ export function resolveVipAddress(
   const former = balancerBindingOf(registry.scalingGroups.get(cluster.id));
   const isDefault = former === undefined || former.usesDefaultHosts;
   const hosts: Hosts = isDefault === true ? { usesDefaultHosts: true } : {};
-  const [first] = listenersOf(view, balancing, hosts);
+  const listeners = listenersOf(view, balancing, hosts);
+  const reserved = groupOnPort(registry, balancing.port)
+    ? null
+    : whyReserved(view, balancing.port, listeners);
+  if (reserved !== null) return reserved;
+  const [first] = listeners;
   if (first !== undefined) return { address: balancing.address ?? first.address, ...hosts };
   const remedy = isDefault === true ? INSTALL_HAPROXY : "install haproxy and set balancer_listen";
   return `No host ${balancing.zone === null ? "" : `in host group ${balancing.zone} `}has a load balancer; ${remedy}.`;
@@ -130,9 +138,24 @@ export function whyNoHttps(view: ClusterView, { id }: Pick<ScalingGroup, "id">):
   for (const other of registry.scalingGroups.values())
     if (other.id !== id && effectivePolicies(registry, other).balancing?.port === HTTPS_PORT)
       return `port ${HTTPS_PORT} is already the port of scaling group ${other.name}`;
-  return listenersOf(view, { zone: null }, ANY_HOSTS).length > 0
-    ? null
+  const listeners = listenersOf(view, { zone: null }, ANY_HOSTS);
+  return listeners.length > 0
+    ? whyReserved(view, HTTPS_PORT, listeners)
     : `no host has a load balancer; ${INSTALL_HAPROXY}`;
+}
+
+/** Returns why load balancers cannot have a port because muster itself listens there, or null. */
+function whyReserved(
+  view: ClusterView,
+  port: number,
+  listeners: ReturnType<typeof listenersOf>,
+): string | null {
+  if (claimedPorts(view.registry).has(port)) return `port ${port} belongs to a database; choose another port`;
+  return whyAgentPort(
+    view,
+    port,
+    listeners.map(({ peer, bound }) => ({ peer, address: bound })),
+  );
 }
 
 /** Returns where clients reach a scaling group's load balancers: at its floating address, or on each host that runs one. */
@@ -148,18 +171,22 @@ export function balancerAddressesOf(view: ClusterView, cluster: ScalingGroup): r
 
 /** Returns the responsive hosts that may run a load balancer for a cluster. */
 export function balancerHostsOf(view: ClusterView, cluster: ScalingGroup): readonly MemberId[] {
-  if (addressOfGroup(view.registry, cluster) !== undefined)
-    return listenersOf(view, { zone: null }, ANY_HOSTS).map(({ peer }) => peer);
+  if (addressOfGroup(view.registry, cluster) !== undefined) return anyBalancerHosts(view);
   const { balancing } = effectivePolicies(view.registry, cluster);
   return balancing === null
     ? []
     : listenersOf(view, balancing, balancerBindingOf(cluster)).map(({ peer }) => peer);
 }
 
+/** Returns the responsive hosts that offer a load balancer. */
+export function anyBalancerHosts(view: ClusterView): readonly MemberId[] {
+  return listenersOf(view, { zone: null }, ANY_HOSTS).map(({ peer }) => peer);
+}
+
 function listenersOf(view: ClusterView, { zone }: Pick<BalancerSettings, "zone">, hosts: Hosts | undefined) {
   return [...view.registry.members.values()].flatMap(({ peer, addr }) => {
     const listenAddress = listenAddressOf(liveReportOf(view, peer)?.instances, hosts);
     if (listenAddress === null || !isInZone(view, peer, zone)) return [];
-    return [{ peer, address: listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress }];
+    return [{ peer, bound: listenAddress, address: isWildcard(listenAddress) ? addr : listenAddress }];
   });
 }

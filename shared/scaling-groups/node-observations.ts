@@ -37,6 +37,8 @@ export interface NodeCondition {
   readonly hold?: string | undefined;
   /** Whether its agent may be restarting, its lease may last, or its host reboots. It must not be replaced yet. */
   readonly awaitsAgent: boolean;
+  /** Whether its host has yet to start it, such as while it waits for its load balancer. That is no failure. */
+  readonly awaitsHost: boolean;
 }
 
 export function observeNode(

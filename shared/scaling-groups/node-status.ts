@@ -1,4 +1,4 @@
-import { isRebooting, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { isRebooting, liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import { INSTANCE_LEASE_MS, REBOOT_MS_MAX } from "#shared/lib/limits.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
@@ -141,9 +141,35 @@ function observeNodes(clusterView: ClusterView, observations: Map<string, NodeOb
       needsFence(registry, view.instance);
     const awaitsAgent =
       isBrieflySilent && peer !== undefined && (isFenced || membership.view(peer).liveness !== "dead");
-    conditions.set(node.id, { node, view, check, seen, hold, awaitsAgent: awaitsAgent || awaitsReboot });
+    const awaitsHost = view !== undefined && isDelayedByHost(clusterView, { node, view, seen }, nowMs);
+    conditions.set(node.id, {
+      node,
+      view,
+      check,
+      seen,
+      hold,
+      awaitsHost,
+      awaitsAgent: awaitsAgent || awaitsReboot,
+    });
   }
   return conditions;
+}
+
+/** Whether a host that responds has not started an instance, or not reported it. It gets the group's timeout for that. */
+function isDelayedByHost(
+  clusterView: ClusterView,
+  { node, view, seen }: Pick<NodeCondition, "node" | "seen"> & { readonly view: InstanceView },
+  nowMs: number,
+): boolean {
+  const { instance, report } = view;
+  if (instance.wanted !== "up" || instance.deleting || instance.host === null) return false;
+  const isPending =
+    report === null
+      ? liveReportOf(clusterView, instance.host) !== null
+      : report.state === "starting" || report.state === "making";
+  if (!isPending) return false;
+  const { timeoutS = 0 } = clusterView.registry.scalingGroups.get(node.cluster ?? "") ?? {};
+  return nowMs - seen.stateSinceMs < timeoutS * 1000;
 }
 
 /** A running instance that has no port on its host, such as a VM, has nothing to check. */
@@ -233,7 +259,7 @@ function isInProbedAction(registry: Registry, node: GroupNode): boolean {
   return action === node.action && PROBED_ACTIONS.includes(actionName);
 }
 
-function idleStatusOf({ node, view, check, seen, hold }: NodeCondition, nowMs: number) {
+function idleStatusOf({ node, view, check, seen, hold, awaitsHost }: NodeCondition, nowMs: number) {
   const { id, status } = node;
   if (hold !== undefined) return unhealthyResult(id, "warning");
   if (seen.state === "runs") return healthyResult(id);
@@ -244,6 +270,9 @@ function idleStatusOf({ node, view, check, seen, hold }: NodeCondition, nowMs: n
   if (seen.state === "unready" && (health?.state === "failing" || nowMs - seen.stateSinceMs >= FAILED_MS))
     return { ...unhealthyResult(id), reason: `The health check fails: ${health?.why}` };
   if (nowMs - seen.stateSinceMs < FAILED_MS) return null;
+  // An instance without a report may run, and load balancers only try those that have the status `error`.
+  if (awaitsHost && seen.state === "down")
+    return { ...unhealthyResult(id, "warning"), reason: "The instance waits for its host to start it." };
   // A deliberately stopped instance is a warning, not an error.
   return unhealthyResult(id, view === undefined || view.instance.wanted === "up" ? "error" : "warning");
 }

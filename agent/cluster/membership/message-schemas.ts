@@ -2,6 +2,7 @@ import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
 import { defineRpc, badRequest } from "#agent/lib/rpc.ts";
+import { AGENT_LISTENERS_MAX, AgentListener } from "#shared/model/agent-listeners.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import {
   CLOSED_PORTS_MAX,
@@ -77,6 +78,7 @@ const FactsRecord = Type.Object({
     engines: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
     releases: Type.Optional(Type.Record(Type.String(), EngineRelease, { maxProperties: 8 })),
     installations: Type.Optional(EngineInstallations),
+    listeners: Type.Optional(Type.Array(AgentListener, { maxItems: AGENT_LISTENERS_MAX })),
     takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
     settings: Type.Optional(SettingsReport),

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import PQueue from "p-queue";
 
+import { HostDelay } from "#agent/lib/host-delay.ts";
 import type { PrivilegedResponse, PrivilegedRequest, StreamingRequest } from "#agent/ports/privileged.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { RootHelperPool } from "./root-helper-pool.ts";
@@ -41,10 +42,11 @@ export function privilegedClient(socket: string): Privileged {
   const queues: Partial<Record<ReturnType<typeof queueOf>, PQueue>> = {};
   return async (request) => {
     const queue = (queues[queueOf(request)] ??= new PQueue({ concurrency: RUNNING_MAX }));
-    if (queue.size >= WAITING_MAX) throw new Error("too many requests are waiting for the root helper");
+    if (queue.size >= WAITING_MAX) throw new HostDelay("too many requests are waiting for the root helper");
     const deadlineMs = performance.now() + WAIT_MS_MAX;
     const response = await queue.add(async () => {
-      if (performance.now() > deadlineMs) throw new Error("the request waited too long for the root helper");
+      if (performance.now() > deadlineMs)
+        throw new HostDelay("the request waited too long for the root helper");
       return deliver(pool, request);
     });
     if (response.error !== undefined) throw new Error(response.error);

@@ -1,5 +1,6 @@
 import { connect, type Socket } from "node:net";
 
+import { HostDelay } from "#agent/lib/host-delay.ts";
 import type { KeepAlive, PrivilegedRequest, PrivilegedResponse } from "#agent/ports/privileged.ts";
 
 const RESPONSE_MS_MAX = 60_000;
@@ -32,7 +33,7 @@ export class RootHelperPool {
     const connection = connect(this.#socket).setEncoding("utf8");
     connection.on("error", () => undefined); // `exchange` reports the errors that concern a request.
     return connection.setTimeout(RESPONSE_MS_MAX, () =>
-      connection.destroy(new Error("the root helper is not responding")),
+      connection.destroy(new HostDelay("the root helper is not responding")),
     );
   }
 }

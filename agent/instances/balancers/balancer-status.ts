@@ -4,13 +4,15 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Pool } from "#shared/scaling-groups/haproxy/config.ts";
 import type { Statistics } from "#shared/scaling-groups/haproxy/replies.ts";
 import { HTTP_FRONTEND_NAME } from "#shared/scaling-groups/haproxy/site-frontends.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import {
   BALANCER_FAILURE_CHARS_MAX,
   BALANCER_PROBLEMS_MAX,
   type BalancerReport,
 } from "#shared/model/balancer-report.ts";
-import type { Served } from "./haproxy.ts";
+import type { Attempt } from "./balancer-wait-task.ts";
+import { ConfigurationRejected, type Served } from "./haproxy.ts";
 
 /** How long a problem lasts before it is logged and reported. Brief ones are normal while HAProxy or an instance starts. */
 const REPORT_AFTER_MS = 3000;
@@ -60,10 +62,14 @@ export class BalancerStatus {
     this.#publish("thumbprint" in report || isBlocked || report.unserved.length > 0 ? report : undefined);
   }
 
-  noteFailure(reason: string, output: string): void {
-    if (!this.#hasLasted({ reason, said: output })) return;
+  /** Returns the failure as it is reported. */
+  noteFailure(error: unknown, output: string): Omit<Attempt, "index"> {
+    const [reason, isRejected] = [errorMessage(error), error instanceof ConfigurationRejected];
     const failure = escapeControls(reason).slice(0, BALANCER_FAILURE_CHARS_MAX).toWellFormed();
-    this.#publish({ blocked: [], unserved: [], ...this.#report, failure });
+    const { isRejected: _former, ...report } = this.#report ?? { blocked: [], unserved: [] };
+    if (this.#hasLasted({ reason, said: output }))
+      this.#publish({ ...report, failure, ...(isRejected && { isRejected }) });
+    return { failure, isRejected };
   }
 
   trafficOf(worker: string | null, rows: readonly Statistics[]): readonly BalancerTraffic[] {

@@ -14,7 +14,7 @@ import { challengeThumbprintOf } from "#shared/registry/queries/site-certificate
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { isRefusedByHaproxy } from "./certificate-trial.ts";
+import { isRefusedByHaproxy } from "./haproxy-trial.ts";
 import type { HaproxySetup } from "./haproxy.ts";
 import { SiteCertificates } from "./site-certificates.ts";
 

@@ -1,5 +1,5 @@
 import { hasProgram, watchProgram } from "#agent/host/programs/find-program.ts";
-import { HAPROXY_PROGRAM } from "./haproxy.ts";
+import { HAPROXY_PROGRAM } from "#shared/scaling-groups/haproxy/config.ts";
 
 /** Knows whether HAProxy is installed. Once found, it stays so: an upgrade of its package must stop no load balancer. */
 export class HaproxyInstallation {

@@ -1,4 +1,4 @@
-import { basename } from "node:path";
+import { basename, dirname, join } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
@@ -11,6 +11,7 @@ import {
   descriptionOf,
   frontendFiles,
   HAPROXY_ARGUMENTS,
+  HAPROXY_PROGRAM,
   haproxyConfig,
   REPLACED_FILE,
   STATE_FILE,
@@ -28,9 +29,9 @@ import type { BalancerReport } from "#shared/model/balancer-report.ts";
 import { bindableFrontends } from "./bindable-frontends.ts";
 import { HaproxyFiles } from "./haproxy-files.ts";
 import { askMaster, findWorkers, type BusySlots, type Worker } from "./haproxy-sockets.ts";
+import { haproxyErrorsIn } from "./haproxy-trial.ts";
 import { OldWorkers } from "./old-workers.ts";
 
-export const HAPROXY_PROGRAM = "haproxy";
 const STOP_TIMEOUT_MS = 2000;
 const RELOAD_TIMEOUT_MS = 10_000;
 const RELOAD_POLL_MS = 20;
@@ -59,6 +60,9 @@ export interface Served extends Pick<BalancerReport, "blocked"> {
 
 type SlotsByPool = ReadonlyMap<string, readonly Slot[]>;
 
+/** HAProxy finds errors in a configuration, so waiting does not help. */
+export class ConfigurationRejected extends Error {}
+
 /** The host's HAProxy. It outlives the agent, which adopts it after a restart. */
 export class Haproxy {
   readonly #deps: Deps;
@@ -67,6 +71,8 @@ export class Haproxy {
   readonly #old: OldWorkers;
   /** The description of the plan that `serve` was last given. */
   #description: string | null = null;
+  /** The description of a plan that HAProxy does not run yet, and in which it has found no error. */
+  #accepted: string | null = null;
   /** Makes the next `serve` reload HAProxy, whose master then executes the installed program. */
   isReloadDue = false;
 
@@ -82,6 +88,18 @@ export class Haproxy {
    * a running HAProxy then keeps its former settings, with these backends.
    */
   async serve(setup: HaproxySetup): Promise<Served> {
+    try {
+      const served = await this.#serve(setup);
+      this.#accepted = null;
+      return served;
+    } catch (cause) {
+      const errors = await this.#errorsIn(setup);
+      if (errors.length === 0) throw cause;
+      throw new ConfigurationRejected(`HAProxy rejects its configuration: ${errors.join("; ")}`, { cause });
+    }
+  }
+
+  async #serve(setup: HaproxySetup): Promise<Served> {
     const { pools } = setup.plan;
     const worker = await this.#currentWorker(setup);
     let slots = await route(worker, pools);
@@ -92,7 +110,7 @@ export class Haproxy {
       !pools.some((pool) => isOutgrown(pool, slots.get(pool.name) ?? []));
     if (!isCurrent) slots = byPool(await (await this.#reload({ ...setup, plan }, slots)).slots());
     // systemd may restart the unit with these files, which must not name former backends.
-    await this.#writeFiles({ ...setup, plan }, slots, { keepsHealth: false });
+    await this.#files.write(filesOf({ ...setup, plan }, slots, { keepsHealth: false }));
     await this.#old.tend((await findWorkers(this.#directory)).slice(1));
     return { plan, blocked, slots };
   }
@@ -149,7 +167,7 @@ export class Haproxy {
     const prepare = async (): Promise<readonly string[]> => {
       this.#files.forget();
       const { plan } = await this.#bindable(setup.plan, null);
-      await this.#writeFiles({ ...setup, plan }, new Map(), { keepsHealth: false });
+      await this.#files.write(filesOf({ ...setup, plan }, new Map(), { keepsHealth: false }));
       return [];
     };
     const directories = [{ path: this.#directory }];
@@ -172,7 +190,7 @@ export class Haproxy {
   async #reload(setup: HaproxySetup, slots: SlotsByPool): Promise<Worker> {
     const { clock } = this.#deps;
     this.isReloadDue = false;
-    await this.#writeFiles(setup, slots, { keepsHealth: true });
+    await this.#files.write(filesOf(setup, slots, { keepsHealth: true }));
     const reloads = async (): Promise<number> => parseReloads(await askMaster(this.#directory, "show proc"));
     const before = await reloads();
     // The master may close the connection without a reply, and refuses others until it has finished.
@@ -186,21 +204,25 @@ export class Haproxy {
     return worker;
   }
 
-  #writeFiles(
-    { plan, certificates }: HaproxySetup,
-    slots: SlotsByPool,
-    { keepsHealth = false },
-  ): Promise<void> {
-    return this.#files.write({
-      ...certificates,
-      ...frontendFiles(plan),
-      [REPLACED_FILE]: "",
-      [STATE_FILE]: serverStateFile(
-        keepsHealth ? plan.pools.flatMap(({ name }) => slots.get(name) ?? []) : [],
-      ),
-      [CONFIG_FILE]: haproxyConfig(plan, serversOf(plan.pools, slots)),
-    });
+  /** Returns HAProxy's errors in a setup, or none if it cannot be asked. */
+  async #errorsIn(setup: HaproxySetup): Promise<readonly string[]> {
+    const description = descriptionOf(setup.plan);
+    if (this.#accepted === description) return [];
+    const directory = join(dirname(this.#directory), `.${basename(this.#directory)}-trial`);
+    const errors = await haproxyErrorsIn(directory, filesOf(setup, new Map(), {})).catch(() => null);
+    if (errors?.length === 0) this.#accepted = description;
+    return errors ?? [];
   }
+}
+
+function filesOf({ plan, certificates }: HaproxySetup, slots: SlotsByPool, { keepsHealth = false }) {
+  return {
+    ...certificates,
+    ...frontendFiles(plan),
+    [REPLACED_FILE]: "",
+    [STATE_FILE]: serverStateFile(keepsHealth ? plan.pools.flatMap(({ name }) => slots.get(name) ?? []) : []),
+    [CONFIG_FILE]: haproxyConfig(plan, serversOf(plan.pools, slots)),
+  };
 }
 
 const byPool = (slots: readonly Slot[]): SlotsByPool => Map.groupBy(slots, ({ pool }) => pool);

@@ -11,9 +11,9 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { poolsOfGroup } from "#shared/scaling-groups/haproxy/host-plan.ts";
 import { isKind } from "#shared/errors/app-error.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
 import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC, type Topic } from "#shared/registry/tables.ts";
 import { BalancerStatus, type StatusDeps } from "./balancer-status.ts";
+import type { Attempt } from "./balancer-wait-task.ts";
 import { DesiredSetup, type BalancerOptions, type DesiredSetupDeps } from "./desired-setup.ts";
 import { HAPROXY_DIRECTORY } from "./haproxy-files.ts";
 import { Haproxy } from "./haproxy.ts";
@@ -60,6 +60,7 @@ export class Balancers implements AsyncDisposable {
   #hasCaughtUp = false;
   /** The plan that HAProxy was last given, as JSON, and when it is given again. */
   #given: { readonly plan: string; readonly dueMs: number } | null = null;
+  #attempt: Attempt = { index: -1, failure: null, isRejected: false };
 
   private constructor(deps: Deps & { readonly privileged: Privileged | null }, options: BalancerOptions) {
     const directory = join(options.directory, HAPROXY_DIRECTORY);
@@ -109,6 +110,12 @@ export class Balancers implements AsyncDisposable {
     this.#loop.wake();
   }
 
+  /** Returns how the last attempt to configure HAProxy has ended. Makes another if it began before log index `index`. */
+  lastAttempt(index: number): Attempt {
+    if (this.#attempt.index < index) this.refresh();
+    return this.#attempt;
+  }
+
   /** Begins to replace HAProxy's worker with one of the installed program. The old one finishes its connections. */
   reload(): void {
     [this.#haproxy.isReloadDue, this.#given] = [true, null];
@@ -133,30 +140,37 @@ export class Balancers implements AsyncDisposable {
   }
 
   async #reconcile(): Promise<number> {
-    const { clock } = this.#deps;
+    // After an agent restart, catch up first so that a stale registry does not undo working routing.
+    if (!this.#hasCaughtUp && this.#mayRun) await this.#catchUp().catch(() => undefined);
+    this.#hasCaughtUp = true;
+    const { index } = this.#deps.registry.state;
     try {
-      // After an agent restart, catch up first so that a stale registry does not undo working routing.
-      if (!this.#hasCaughtUp && this.#mayRun) await this.#catchUp().catch(() => undefined);
-      this.#hasCaughtUp = true;
-      const beganMs = clock.monotonicMs();
-      const setup = await this.#desired.setup();
-      if (setup === null) return await this.#stop();
-      const [plan, nowMs] = [JSON.stringify(setup.plan), clock.monotonicMs()];
-      if (plan === this.#given?.plan && nowMs < this.#given.dueMs) {
-        const { dueMs } = this.#given;
-        await clock.sleep(Math.min(PAUSE_PER_PLANNING * (nowMs - beganMs), PAUSE_MS_MAX));
-        return Math.max(0, dueMs - clock.monotonicMs());
-      }
-      const given = { plan, dueMs: nowMs };
-      [this.#given, this.#mayRun] = [given, true];
-      this.#status.noteServed(await this.#haproxy.serve(setup), setup.thumbprint);
-      const delayMs = this.#delayMs();
-      given.dueMs = clock.monotonicMs() + delayMs;
+      const delayMs = await this.#configure();
+      this.#attempt = { index, failure: null, isRejected: false };
       return delayMs;
     } catch (error) {
-      this.#status.noteFailure(errorMessage(error), await this.#haproxy.outputTail());
+      this.#attempt = { index, ...this.#status.noteFailure(error, await this.#haproxy.outputTail()) };
       return this.#delayMs();
     }
+  }
+
+  async #configure(): Promise<number> {
+    const { clock } = this.#deps;
+    const beganMs = clock.monotonicMs();
+    const setup = await this.#desired.setup();
+    if (setup === null) return this.#stop();
+    const [plan, nowMs] = [JSON.stringify(setup.plan), clock.monotonicMs()];
+    if (plan === this.#given?.plan && nowMs < this.#given.dueMs) {
+      const { dueMs } = this.#given;
+      await clock.sleep(Math.min(PAUSE_PER_PLANNING * (nowMs - beganMs), PAUSE_MS_MAX));
+      return Math.max(0, dueMs - clock.monotonicMs());
+    }
+    const given = { plan, dueMs: nowMs };
+    [this.#given, this.#mayRun] = [given, true];
+    this.#status.noteServed(await this.#haproxy.serve(setup), setup.thumbprint);
+    const delayMs = this.#delayMs();
+    given.dueMs = clock.monotonicMs() + delayMs;
+    return delayMs;
   }
 
   #delayMs(): number {

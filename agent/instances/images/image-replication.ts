@@ -3,6 +3,7 @@ import { createHash, randomInt } from "node:crypto";
 import { stat } from "node:fs/promises";
 
 import { chunksOf, joinChunks } from "#agent/lib/files/read-chunks.ts";
+import { HostDelay, isHostDelay } from "#agent/lib/host-delay.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import type { FileChunk, ImageArchive, ImageFiles } from "#agent/ports/images.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
@@ -169,7 +170,7 @@ export class MeshImageFiles implements ImageFiles, Disposable {
       .every(
         ({ peer, failedAt }) => failedAt !== null || peer === transport.self || membership.isAlive(peer),
       );
-    let reason = areAllUp ? null : "no host that is up has it";
+    let cause: unknown = areAllUp ? null : new HostDelay("no host that is up has it");
     for (const peer of this.#sources(checksum)) {
       try {
         const { size, content } = await this.#transfer.open(
@@ -180,11 +181,13 @@ export class MeshImageFiles implements ImageFiles, Disposable {
         if (await this.#deps.store.writeAll(checksum, { size, offset: 0 }, content)) return;
       } catch (error) {
         this.#shutdown.signal.throwIfAborted();
-        if (!isKind(error, "not_found")) reason = errorMessage(error);
+        if (!isKind(error, "not_found")) cause = error;
       }
     }
-    if (reason !== null)
-      throw new Error(`the image file ${checksum.slice(0, 12)} cannot be fetched: ${reason}`);
+    if (cause !== null) {
+      const message = `the image file ${checksum.slice(0, 12)} cannot be fetched: ${errorMessage(cause)}`;
+      throw isHostDelay(cause) ? new HostDelay(message) : new Error(message);
+    }
     await this.#restore(checksum);
   }
 

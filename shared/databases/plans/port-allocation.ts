@@ -1,3 +1,4 @@
+import { agentPortsOf } from "#shared/instances/agent-ports.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
@@ -31,11 +32,11 @@ interface PortRange {
   readonly last: number;
 }
 
-/** Returns the first port that is neither allocated nor used by another program on any host. */
+/** Returns the first port that is neither allocated nor used by an agent or another program on any host. */
 export function portFor(view: ClusterView, range: PortRange): number | null {
   const { registry } = view;
   const taken = [...registry.members.keys()].flatMap((peer) => liveReportOf(view, peer)?.takenPorts ?? []);
-  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken]), range);
+  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken, ...agentPortsOf(view)]), range);
   return port;
 }
 

@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { whyAgentPort } from "#shared/instances/agent-ports.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -139,7 +140,7 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
   const what = `change the database ${name}`;
   if (first === undefined) return refused(what, "no host runs the database");
   const { engine } = first.place;
-  const conflict = whyTaken(registry, database, requested);
+  const conflict = whyTaken(view, database, requested);
   if (conflict !== null) return refused(what, conflict);
   // A set that is named for the first time gets a proxy port, like other named databases.
   const isAdopted = requested.name !== undefined && set.port === undefined;
@@ -218,10 +219,11 @@ export function changeSteps(view: ClusterView, database: Database, requested: Se
 
 /** Returns why a database cannot get a requested name or port, or null. One that is staged for the database itself is free. */
 function whyTaken(
-  registry: ClusterView["registry"],
+  view: ClusterView,
   database: Database,
   { name, port, read_port: readPort = null }: SetChange,
 ): string | null {
+  const { registry } = view;
   if (name !== undefined && isClaimed(registry, name, database.id))
     return `a database named ${name} already exists; choose another name`;
   const users =
@@ -233,7 +235,10 @@ function whyTaken(
     return `port ${port} is in use; choose another port`;
   if (readPort !== null && ([port, database.port].includes(readPort) || isInUse(readPort)))
     return `port ${readPort} is in use; choose another read port`;
-  return null;
+  return (
+    whyAgentPort(view, port === database.port ? null : (port ?? null)) ??
+    whyAgentPort(view, readPort === database.readPort ? null : readPort)
+  );
 }
 
 /** Returns why a change's options would break `safe` mode, or null. Options that a safe set already has pass. */

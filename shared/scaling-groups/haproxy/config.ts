@@ -10,6 +10,7 @@ import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
 /** HAProxy may run as another user. An open socket mode is safe: only it and the agent can enter the directory. */
 const SOCKET_MODE = "666";
 
+export const HAPROXY_PROGRAM = "haproxy";
 export const ADMIN_SOCKET = "admin";
 export const MASTER_SOCKET = "master";
 export const CONFIG_FILE = "haproxy.cfg";
@@ -132,6 +133,10 @@ function globalLines(
     `nbthread ${threads}`,
     `maxconn ${Math.max(Math.min(sum, shared + CONNECTIONS_MAX), CONNECTIONS_MAX)}`,
     "no strict-limits",
+    // These versions leave their directory for an empty one unless they are dumpable, and then miss the relay's socket.
+    ".if version_atleast(3.5-dev0)",
+    "set-dumpable",
+    ".endif",
     `hard-stop-after ${LONGEST_TIMEOUT_MS}ms`,
     // Newer versions end a worker after 50 reloads. The agent bounds the number of workers instead.
     "mworker-max-reloads 1000000",

@@ -1,4 +1,8 @@
-import { addressRoutesOf, routesOfTarget, type AddressClients } from "#shared/scaling-groups/address-balancers.ts";
+import {
+  addressRoutesOf,
+  routesOfTarget,
+  type AddressClients,
+} from "#shared/scaling-groups/address-balancers.ts";
 import { balancerSpecFor } from "#shared/scaling-groups/balancer-backends.ts";
 import {
   ANY_HOSTS,

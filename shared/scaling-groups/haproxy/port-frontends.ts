@@ -34,9 +34,9 @@ export function portFrontend(
   { binds, trusted }: { readonly binds: readonly Bind[]; readonly trusted: readonly string[] },
 ): Frontend {
   const lines = [
-    ...(isHttp ? [...HTTP_FRONTEND, ...forwardingRules(trusted, "port")] : ["mode tcp"]),
+    ...(isHttp ? [...HTTP_FRONTEND, naming(name), ...forwardingRules(trusted, "port")] : ["mode tcp"]),
     `timeout client ${clientMs}ms`,
-    ...(isHttp ? [naming(name), RELAY_RULE] : []),
+    ...(isHttp ? [RELAY_RULE] : []),
     `default_backend ${name}`,
   ];
   return { name, binds, connectionsMax: connectionsMax > 0 ? connectionsMax : CONNECTIONS_MAX, lines };

@@ -69,6 +69,13 @@ export function parseDescription(output: string): string | null {
   return /^description: (.+)$/m.exec(output)?.[1] ?? null;
 }
 
+/** Returns the errors in the output of a configuration check, without the lines that only sum them up. */
+export function parseAlerts(output: string): readonly string[] {
+  const alerts = [...output.matchAll(/^\[ALERT\].*? : (?:config : )?(.+)$/gm)].map(([, text = ""]) => text);
+  const causes = alerts.filter((text) => !/^(?:Error\(s\)|Fatal errors) found in configuration/.test(text));
+  return causes.length > 0 ? causes : alerts;
+}
+
 /** A row of `show stat`, by column. */
 export type Statistics = Readonly<Record<string, string>>;
 

@@ -39,6 +39,7 @@ export function forwardingFilter(trusted: readonly string[]): readonly string[] 
 
 /** Returns the rules that filter the forwarding headers, and add the load balancer's own. */
 export function forwardingRules(trusted: readonly string[], entrance: "port" | "https"): readonly string[] {
-  const secure = "http-request set-header X-Forwarded-Proto https unless { req.hdr(X-Forwarded-Proto) -m found }";
+  const secure =
+    "http-request set-header X-Forwarded-Proto https unless { req.hdr(X-Forwarded-Proto) -m found }";
   return [...forwardingFilter(trusted), ...(entrance === "https" ? [secure] : []), "option forwardfor"];
 }

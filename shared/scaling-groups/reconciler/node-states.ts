@@ -150,13 +150,13 @@ function preparationOf(
 function healthFrom(
   registry: State,
   group: ReconciledGroup,
-  { node, view, check, seen, awaitsAgent }: NodeCondition,
+  { node, view, check, seen, awaitsAgent, awaitsHost }: NodeCondition,
   nowMs: number,
 ): NodeState["health"] {
   const { work, status } = node;
   const forMs = nowMs - seen.stateSinceMs;
   if (status === "active") return seen.state === "runs" ? "ready" : "unknown";
-  if (view !== undefined && seen.state === "unheard" && !awaitsAgent) {
+  if (view !== undefined && seen.state === "unheard" && !awaitsAgent && !awaitsHost) {
     const { instance } = view;
     const failsOver =
       instance.wanted === "up" && (!instance.made || whyNoFailover(registry, instance) === null);
@@ -167,6 +167,7 @@ function healthFrom(
   // A host keeps an instance `ended` if it has finished, or was stopped on purpose, such as for filling the disk.
   if (view.instance.wanted !== "up" || view.report?.state === "ended") return "stopped";
   if (awaitsAgent || seen.state === "runs") return "unknown";
+  if (awaitsHost) return seen.state === "unheard" ? "unknown" : "starting";
   // After a failover, a reboot or a change of its check, an instance has as long as a new one.
   const health = healthOf(view, check);
   const isWarmingUp = seen.state === "down" || (seen.state === "unready" && health?.state !== "failing");

@@ -10,6 +10,9 @@ import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
+import { balancerWaitHandler } from "#agent/instances/balancers/balancer-wait-task.ts";
+import type { BalancerOptions } from "#agent/instances/balancers/desired-setup.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import type { BalancerOffer } from "#shared/scaling-groups/balancer-hosts.ts";
@@ -54,6 +57,7 @@ const host = {
   },
 };
 let directory: string;
+let settings: { -readonly [K in keyof BalancerOptions]: BalancerOptions[K] };
 let port: number;
 let registry: LocalRegistry;
 let log: RecordingLog;
@@ -75,6 +79,7 @@ class NoResyncClock extends SystemClock {
 
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-balancers-"));
+  settings = { directory, threads: 2, trusted: [], ipv6: "off" };
   port = await freePort();
   host.balancerOffer = { balancer: "127.0.0.1" };
   registry = new LocalRegistry();
@@ -129,7 +134,7 @@ async function start(clock: SystemClock = new NoResyncClock()): Promise<void> {
   const deps = { registry, membership, clock, log, self: SELF, openRequests };
   balancers = await Balancers.open(
     { ...deps, host, secrets: { open: () => null, onKey: () => new DisposableStack() } },
-    { directory, threads: 2, trusted: [], ipv6: "off" },
+    settings,
   );
   balancers.start();
 }
@@ -166,7 +171,7 @@ function reportStates(...states: readonly InstanceReport["state"][]): void {
     const state = states[i] ?? "up";
     return { uuid: instance, state, memory: 0, vcpus: 1, why: "" };
   });
-  const { report } = makeHostView({ instances });
+  const { report } = makeHostView({ instances, ...host.balancerOffer });
   if (report === null) throw new Error("nothing is said");
   membership.receive({ peer: SELF, name: "host", apiUrls: [], meshAddrs: [], ...report });
 }
@@ -381,6 +386,35 @@ test("a health check has a Host header, and the host reports a group that fails 
   await balancers[Symbol.asyncDispose]();
   await start(new SystemClock());
   await vi.waitFor(() => expect(host.report?.unserved).toEqual(["farm"]), { ...LONG, timeout: 60_000 });
+});
+
+test("a configuration that HAProxy rejects fails the job that waits for it, with HAProxy's reason", async () => {
+  const wait = () => {
+    reportStates();
+    const transport = { self: SELF, request: () => expect.unreachable(), onRequest: () => undefined };
+    const handler = balancerWaitHandler({
+      transport,
+      registry,
+      membership,
+      clock: new SystemClock(),
+      balancers,
+    });
+    return handler.execute({ signal: new AbortController().signal } as HostTask);
+  };
+  const rejection = /load balancer on .*HAProxy rejects its configuration: parsing .*'nonsense'/;
+  settings.trusted = ["-m nonsense"];
+  await attach();
+  await expect(wait()).rejects.toThrow(rejection);
+
+  settings.trusted = [];
+  await change({});
+  await wait();
+  expect(await sendRequest()).toMatch(/^\d$/);
+
+  settings.trusted = ["-m nonsense"];
+  await change(COOKIE);
+  await expect(wait()).rejects.toThrow(rejection);
+  await untilServedBy("0", "1", "2");
 });
 
 test("counts requests, and asks HAProxy nothing while its setup stays the same", async () => {

@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { afterAll, expect, test } from "vitest";
 
-import { isRefusedByHaproxy } from "#agent/instances/balancers/certificate-trial.ts";
+import { isRefusedByHaproxy } from "#agent/instances/balancers/haproxy-trial.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { haproxyConfig, REPLACED_FILE, type Pool } from "#shared/scaling-groups/haproxy/config.ts";
 import { poolSection } from "#shared/scaling-groups/haproxy/pool-settings.ts";
@@ -53,6 +53,9 @@ test.each([
   );
   writeFileSync(join(directory, REPLACED_FILE), "");
   expect(config).toContain(line);
+  // HAProxy refuses equal names only from 3.3 on.
+  const names = config.match(/(?<=^(?:front|back)end ).+/gm) ?? [];
+  expect(new Set(names).size).toBe(names.length);
   writeFileSync(join(directory, "haproxy.cfg"), config);
   execFileSync("haproxy", ["-c", "-q", "-f", "haproxy.cfg"], { cwd: directory });
 });

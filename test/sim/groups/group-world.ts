@@ -9,6 +9,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
 import { jobCommand, type JobSpec } from "#shared/jobs/job-spec.ts";
+import { AWAIT_BALANCERS_TASK } from "#shared/scaling-groups/balancer-wait.ts";
 import { PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { SETTLE_TASK } from "#shared/instances/job-steps.ts";
 import { Prng } from "#shared/lib/prng.ts";
@@ -77,6 +78,8 @@ export class GroupWorld {
   readonly brokenReleases = new Set<string>();
   /** The hosts that have not finished unpacking the images that they were asked to prepare. */
   readonly unpacking = new Set<string>();
+  /** The hosts that start no instance yet, with the state that they report for it, if any. */
+  readonly delayed = new Map<string, "starting" | null>();
   /** What hosts announced before they went down. */
   readonly notices = new Map<string, ShutdownNotice>();
   readonly processes = new Map<string, Process>();
@@ -313,7 +316,7 @@ export class GroupWorld {
       if (deleting) this.log.apply({ type: "instance.deleted", uuid, term });
       else if (isReleasing) this.log.apply({ type: "instance.released", uuid, term });
       else if (instance.source !== null) this.log.apply({ type: "instance.arrived", uuid, term });
-      else if (shouldRun) {
+      else if (shouldRun && !this.delayed.has(peer)) {
         this.#keepRunning(instance, peer);
         this.#updateFence(instance);
       }
@@ -326,7 +329,7 @@ export class GroupWorld {
       if (
         step.work === PREPARE_IMAGE_TASK
           ? !this.unpacking.has(peer)
-          : step.work === SETTLE_TASK && !isStopping
+          : step.work === AWAIT_BALANCERS_TASK || (step.work === SETTLE_TASK && !isStopping)
       )
         this.log.apply({
           type: "job.report",
@@ -390,7 +393,7 @@ export class GroupWorld {
     const instances = [...this.state.instances.values()].flatMap(
       ({ uuid, host, wanted: desired }): InstanceReport[] => {
         const process = this.processes.get(uuid);
-        if ((process?.host ?? host) !== peer) return [];
+        if ((process?.host ?? host) !== peer || this.delayed.get(peer) === null) return [];
         const common = { uuid, memory: 0, vcpus: 1, why: "", ...(process?.end && { end: process.end }) };
         if (process === undefined) return [{ ...common, state: desired === "up" ? "starting" : "down" }];
         if (process.stopMs !== undefined) return [{ ...common, state: "stopping" }];

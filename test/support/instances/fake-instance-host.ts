@@ -13,6 +13,7 @@ import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances
 import type { HostInstances, InstanceExport, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { AWAIT_BALANCERS_TASK } from "#shared/scaling-groups/balancer-wait.ts";
 import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before-release-plans.ts";
 import { PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { nextImageOf } from "#shared/scaling-groups/next-image.ts";
@@ -37,6 +38,7 @@ const TRIVIAL_TASKS = [
   PREPARE_IMAGE_TASK,
   AWAIT_REFERENCES_TASK,
   AWAIT_EXIT_TASK,
+  AWAIT_BALANCERS_TASK,
 ];
 
 /** A fake host whose instances reach their desired state instantly, without running anything. */

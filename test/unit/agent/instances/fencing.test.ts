@@ -72,7 +72,7 @@ async function runningMember(changes: Partial<Instance> = {}) {
     isExempt: leases.isExempt(uuid),
     isRecordedUnfenced: instance().unfencedAt !== undefined,
   });
-  return { ...member, runs, leases, settled, fence };
+  return { ...member, runs, leases, reconciler, settled, fence };
 }
 
 const FENCED = { hasLease: true, isExempt: false, isRecordedUnfenced: false };
@@ -130,7 +130,7 @@ test("without a quorum, a member stays unfenced, and the registry keeps saying s
 });
 
 test("a stale registry does not lift a fence", async () => {
-  const { registry, state, uuid, instance, resize, runs, settled, fence } = await runningMember();
+  const { registry, state, uuid, instance, resize, runs, reconciler, settled, fence } = await runningMember();
   const stale = instance();
   resize(1);
   await settled();
@@ -138,7 +138,10 @@ test("a stale registry does not lift a fence", async () => {
   resize(2);
   state.instances.set(uuid, stale);
   runs.clear();
-  await expect(settled()).rejects.toThrow();
+  reconciler.wake();
+  await expect
+    .poll(() => reconciler.report)
+    .toMatchObject({ state: "starting", why: expect.stringMatching(/./) });
   expect([runs.size, fence().hasLease]).toEqual([0, true]);
 });
 

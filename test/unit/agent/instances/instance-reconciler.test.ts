@@ -2,10 +2,12 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake-driver.ts";
-import { StartSlots } from "#agent/instances/concurrent-start-limiter.ts";
+import { STARTING_MAX, StartSlots } from "#agent/instances/concurrent-start-limiter.ts";
 import { StartTimings } from "#agent/instances/start-timings.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
 import type { StepDeps } from "#agent/instances/reconcile-steps.ts";
+import { HostDelay } from "#agent/lib/host-delay.ts";
+import { AppError } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { forAllKinds, makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
@@ -97,11 +99,59 @@ async function startReconciler({
 test("an instance is reported while it waits for other instances to start", async () => {
   const startSlots = new StartSlots();
   using others = new DisposableStack();
-  while (!startSlots.isFull) others.use(await startSlots.acquire(new AbortController().signal));
+  for (let i = 0; i < STARTING_MAX; i += 1)
+    others.use(await startSlots.acquire(new AbortController().signal));
   const { reconciler, settled } = await startReconciler({ startSlots });
-  await expect.poll(() => reconciler.report?.state).toBe("making");
+  await expect.poll(() => reconciler.report?.state).toBe("starting");
   others.dispose();
   expect(await settled()).toBe("up");
+});
+
+describe("a delay of the host is no failure", () => {
+  test.each([
+    [new AppError("quorum_lost", { leader: null, missing: [] }), "starting"],
+    [new HostDelay("waiting for the load balancer"), "starting"],
+    [new Error("the fence is broken"), "failed"],
+  ])("an instance whose start ends with %s is %s", async (cause, state) => {
+    const { reconciler } = await startReconciler({ leases: { acquire: () => Promise.reject(cause) } });
+    await expect.poll(() => reconciler.report?.why).toBe(cause.message);
+    expect(reconciler.report?.state).toBe(state);
+  });
+
+  test("a job waits for the instance", async () => {
+    const acquire = vi.fn(GRANTED_LEASES.acquire).mockRejectedValueOnce(new HostDelay("not yet"));
+    const { settled } = await startReconciler({ leases: { acquire } });
+    expect(await settled()).toBe("up");
+  });
+
+  test("a running instance stays up", async () => {
+    const { reconciler, driver, settled } = await startReconciler();
+    await settled();
+    vi.spyOn(driver, "inspect").mockRejectedValue(new HostDelay("the root helper is not responding"));
+    reconciler.wake();
+    await expect.poll(() => reconciler.report?.why).toMatch("root helper");
+    expect(reconciler.report?.state).toBe("up");
+  });
+
+  test("an instance that has crashed no longer counts as failed while its restart waits", async () => {
+    const startSlots = new StartSlots();
+    const { reconciler, driver, reports, settled } = await startReconciler({ startSlots });
+    await settled();
+    using others = new DisposableStack();
+    for (let i = 0; i < STARTING_MAX; i += 1)
+      others.use(await startSlots.acquire(new AbortController().signal));
+    vi.spyOn(driver, "inspect").mockResolvedValue({
+      state: "ended",
+      run: Infinity,
+      well: false,
+      why: "killed",
+    });
+    reconciler.wake();
+    await vi.waitFor(
+      () => expect(reports.slice(-2).map((one) => one?.state)).toEqual(["failed", "starting"]),
+      10_000,
+    );
+  });
 });
 
 test("a rehearsal does not start an instance, until it is started by name", async () => {

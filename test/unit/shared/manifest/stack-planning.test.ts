@@ -70,6 +70,7 @@ describe("an address", () => {
       "create proxy",
       "wait for db",
       "create worker",
+      "wait for the load balancers",
       "wait for api, proxy, worker",
     ]);
   });

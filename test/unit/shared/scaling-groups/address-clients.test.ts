@@ -23,5 +23,8 @@ test.each([
   const user = { kind, host, nics: [nic] } as unknown as Instance;
   expect(
     addressClientsOf(state, state.members.get("peer-1") as Member, { users: [user], source: "10.0.0.99" }),
-  ).toEqual({ own: [...[...OWN, ...(others ?? [])].toSorted(), "169.254.64.0/18"], admitsAll: others === null });
+  ).toEqual({
+    own: [...[...OWN, ...(others ?? [])].toSorted(), "169.254.64.0/18"],
+    admitsAll: others === null,
+  });
 });
