@@ -155,26 +155,29 @@ function* simulateCommands(
         ...compare(transaction.state),
       ],
       version: appliedConfiguration(transaction.state),
-      promoted: namedPrimaries(transaction.state),
+      promoted: forcedPromotions(transaction.state),
     };
   } finally {
     transaction.rollback();
   }
   const { losses, version, promoted } = after;
-  if (version !== null && version !== appliedConfiguration(registry))
-    losses.push(...versionLosses(facts, version), ...promoted.flatMap((set) => promotionLosses(facts, set)));
-  return { losses, refusal };
+  if (version === null || version === appliedConfiguration(registry)) return { losses, refusal };
+  const pending = forcedPromotions(registry);
+  const promotions = promoted.flatMap((set) => {
+    if (all.some((one) => one.type === "database.promote" && one.uuid === set.uuid))
+      return promotionLosses(facts, set);
+    if (pending.some(({ uuid, master }) => uuid === set.uuid && master === set.master)) return [];
+    // A topology names a primary in the same way whether or not the set has one, so the caller may not know of the loss.
+    return promotionLosses(facts, set).map((loss) => ({ ...loss, needs_force: true }));
+  });
+  return { losses: [...losses, ...versionLosses(facts, version), ...promotions], refusal };
 }
 
-/** Replica sets without a primary whose applied configuration names a replica other than the last primary. */
-function namedPrimaries(state: Readonly<RegistryState>): readonly ReplicaSet[] {
+/** The replica sets that have lost their primary, and for which a later version has named one. */
+function forcedPromotions(state: Readonly<RegistryState>): readonly ReplicaSet[] {
   const { replicaSets = [], version = 0 } = appliedConfiguration(state) ?? {};
   return replicaSets.filter((set) => {
     const primary = state.masters.get(set.uuid);
-    return (
-      primary?.node === null &&
-      primary.former !== set.master &&
-      version > (primary.endedIn ?? primary.version)
-    );
+    return primary?.node === null && version > (primary.endedIn ?? primary.version);
   });
 }

@@ -44,8 +44,19 @@ import {
 /** Publishes the staged configuration as the next version, which the databases then apply. */
 const applyConfig = rule({}, (state, _command, { at }) => {
   const staged = stagedConfiguration(state);
-  return checkApplicable(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
+  return (
+    checkApplicable(state, staged) ??
+    addVersion(state, { createdAt: at, ...staged }, setsNamingLostPrimary(state, staged.replicaSets))
+  );
 });
+
+/** A version that still names a set's lost primary does not ask to promote it, because it may lack acknowledged writes. */
+function setsNamingLostPrimary(state: RegistryState, sets: readonly ReplicaSet[]): ReplicaSet[] {
+  return sets.filter(({ uuid, master }) => {
+    const primary = state.masters.get(uuid);
+    return primary?.node === null && primary.former === master;
+  });
+}
 
 export function checkApplicable(state: RegistryState, desired: Configuration): Refused | null {
   const applied = appliedConfiguration(state);
@@ -123,7 +134,9 @@ const restoreConfig = rule({ version: Count, included: Included }, (state, { ver
   });
   const content = { zones, weights, nodes, replicaSets, routers, shardings };
   const restored = stage(state, content);
-  const added = addVersion(state, { createdAt: at, restores: version, ...content }, preserved);
+  const others = replicaSets.filter((set) => !preserved.some(({ uuid }) => uuid === set.uuid));
+  const unaffected = [...preserved, ...setsNamingLostPrimary(state, others)];
+  const added = addVersion(state, { createdAt: at, restores: version, ...content }, unaffected);
   return done([...restored, ...added.touched], added.value);
 });
 

@@ -604,6 +604,25 @@ describe("managed databases", () => {
     });
     expect(response.body).toContain("Writes that this replica lacks are lost");
   });
+
+  test.each(["version", "version/2/rollback?database=shop"])(
+    "without a primary, POST %s does not force the lost one's promotion",
+    async (path) => {
+      await release(null);
+      expect((await call(`POST /api/v1/${path}`)).json().data.version).toBe(3);
+      expect(primary()?.endedIn).toBe(3);
+    },
+  );
+
+  test("without a primary, a version that names another needs force, but only once", async () => {
+    await release(null);
+    await submit({ type: "replicaset.set_master", uuid: SHOP, node: "shop-b" });
+    const refused = await call("POST /api/v1/version");
+    expect([refused.statusCode, refused.body]).toEqual([409, expect.stringContaining("lacks are lost")]);
+    await call("POST /api/v1/version?force=true");
+    expect((await call("POST /api/v1/version")).json().data.version).toBe(4);
+    expect(primary()?.endedIn).toBe(2);
+  });
 });
 
 test("data disks follow an instance that is moved before its reinstall has succeeded", async () => {

@@ -1191,7 +1191,7 @@ export class RegistryOracle {
 
   /**
    * Saves a configuration as a new version, at the front of `applied`. If `requested` is given, the version asks only
-   * that set, if any, for another primary.
+   * that set, if any, for another primary. Otherwise it asks all but those that still name their lost primary.
    */
   #addConfigVersion(of: ConfigSnapshot = this, emptied = this.emptied, requested?: string | null): Expected {
     this.versionIds += 1;
@@ -1204,7 +1204,10 @@ export class RegistryOracle {
       .filter(({ set }) => sets.some(({ uuid }) => uuid === set))
       .map((one) => {
         const isNamed = last?.frozen.sets.some(({ uuid, master }) => uuid === one.set && master === one.sits);
-        if (requested === undefined || requested === one.set || isNamed === true) return one;
+        const namesLost =
+          one.sits === null && sets.some(({ uuid, master }) => uuid === one.set && master === one.sat);
+        const isRequest = requested === undefined ? !namesLost : requested === one.set;
+        if (isRequest || isNamed === true) return one;
         return { ...one, version: renumber(one.version), over: one.over && renumber(one.over) };
       });
     this.applied = [{ version: this.versionIds, frozen, emptied }, ...this.applied].slice(0, VERSIONS_KEPT);
