@@ -2,6 +2,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 
 import type { SetInfo } from "./database-observations.ts";
 import type { IssueObservation } from "./issue-tracking.ts";
+import { psqlCommand } from "./psql-command.ts";
 import type { DetectedIssue } from "./rule-types.ts";
 
 // The issues of a primary that runs well, but that the application cannot connect to.
@@ -46,7 +47,7 @@ export function accessIssues({ name, cliName, primary }: SetInfo): DetectedIssue
         summary: `Database ${name} has used up its ${why} connections`,
         meaning: "Applications cannot open further connections.",
         remedy: "Shrink the applications' pools, or raise the option max_connections. To see who holds them:",
-        command: `muster databases psql ${cliName} -c 'SET ROLE NONE' -c '${SESSIONS}'`,
+        command: psqlCommand(cliName, "SET ROLE NONE", SESSIONS),
       },
     ];
   });

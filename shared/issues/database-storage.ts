@@ -6,6 +6,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import type { ReplicaInfo, SetInfo } from "./database-observations.ts";
 import type { IssueObservation } from "./issue-tracking.ts";
+import { psqlCommand } from "./psql-command.ts";
 import { raiseDiskReservation } from "./remedies.ts";
 import type { DetectedIssue } from "./rule-types.ts";
 
@@ -53,7 +54,7 @@ export function describeDiskLimit({ name, cliName }: SetInfo, { engine, host }: 
     ? {
         ...issue,
         remedy: "Free up space on its hosts, or drop or truncate a large table:",
-        command: `muster databases psql ${cliName} -- -c '${DROP_TABLE}'`,
+        command: psqlCommand(cliName, DROP_TABLE),
       }
     : {
         ...issue,
@@ -99,7 +100,7 @@ export function storageIssues({ set, name, cliName, primary }: SetInfo): Detecte
         meaning: "PostgreSQL refuses writes at about two billion, until a vacuum has frozen those rows.",
         remedy:
           "End the oldest transactions, including prepared ones, then run VACUUM. To list the sessions:",
-        command: `psql DATABASE_URL -c '${OLDEST_SESSIONS}'`,
+        command: psqlCommand(cliName, "SET ROLE NONE", OLDEST_SESSIONS),
       },
     ];
   });
