@@ -334,6 +334,24 @@ describe("a listed extension", () => {
       await expect(owner(statement)).rejects.toThrow(/permission denied|superuser-only/);
   });
 
+  test("dblink opens no session of the superuser, in any database, even if it is no longer listed", async () => {
+    const { one, configure, owner } = await startAlone(listing("dblink"));
+    const open = localSessions(new SystemClock(), one);
+    await owner("CREATE DATABASE older TEMPLATE template0");
+    await stack.use(await open("older")).query("CREATE EXTENSION dblink SCHEMA public");
+    await configure({ cfg: {} });
+    // Only a superuser may set this parameter, and the server would report that the library is missing.
+    const socket = `'host=${one.workDir} port=${one.port} dbname=shop user=muster:admin password=x options=-csession_preload_libraries=absent'`;
+    for (const query of [owner, await sessionAt(one, APPLICATION, "older")])
+      for (const call of [
+        `dblink_connect(${socket})`,
+        `dblink_connect('named', ${socket})`,
+        `dblink_exec(${socket}, 'SELECT')`,
+        `dblink(${socket}, 'SELECT 1', true) AS (a int)`,
+      ])
+        await expect(query(`SELECT * FROM ${call}`)).rejects.toThrow("permission denied for function");
+  });
+
   test("is updated by muster, beside the owner's functions, and the application's own update then succeeds", async () => {
     const { one, configure, owner } = await startAlone();
     const open = localSessions(new SystemClock(), one);

@@ -16,6 +16,7 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { postgresOptionsOf } from "#shared/model/postgres-options.ts";
 import { createRoleFunctions, ROLE_ADMINISTRATOR } from "./application-roles.ts";
 import { IS_VALID, listDatabases, prepareOwnerChange } from "./databases.ts";
+import { revokeDblink } from "./extension-privileges.ts";
 import { createExtensions } from "./extensions.ts";
 import { openWithoutOwner, type OpenSession } from "./open-session.ts";
 import { applyRoles, READERS } from "./roles.ts";
@@ -121,6 +122,7 @@ async function applyDatabases(
     if (isNew) await createRoleFunctions(main);
     if (hasReaders && (await admitReaders(main, owner))) changed.push("privileges");
     changed.push(...(await createExtensions(main, extensions, owner)));
+    if (await revokeDblink(main)) changed.push("privileges of dblink");
   }
   if (!isNew) return changed;
   await createStatistics(session);
@@ -144,6 +146,7 @@ async function applyToOther(open: () => Promise<Session>, { owner, extensions, h
   if (hasReaders) await admitReaders(session, owner);
   // Some extensions, such as pg_cron, can be in only one database.
   for (const name of extensions) await createExtensions(session, [name], owner).catch(rethrowIfUnreachable);
+  await revokeDblink(session);
 }
 
 /**

@@ -46,3 +46,19 @@ export async function handOverExtension(session: Session, name: string, owner: s
   ];
   await session.query(statements.join(";"));
 }
+
+/** The functions of dblink that take a connection string, and that every role may still run. */
+const DBLINK_CONNECTORS = `
+  SELECT oid::regprocedure::text AS name FROM pg_proc
+  WHERE probin ~ '(^|/)dblink$' AND prosrc IN ('dblink_connect', 'dblink_exec', 'dblink_record')
+    AND has_function_privilege('public', oid, 'EXECUTE')`;
+
+/**
+ * Keeps every login from connecting through dblink, whether or not that is still listed. It reaches the unix socket as
+ * postgres_fdw would, but has no validator for connection strings. Returns whether a privilege was revoked.
+ */
+export async function revokeDblink(session: Session): Promise<boolean> {
+  const names = (await session.query<{ name: string }>(DBLINK_CONNECTORS)).map(({ name }) => name);
+  if (names.length > 0) await session.query(`REVOKE EXECUTE ON FUNCTION ${names.join(", ")} FROM PUBLIC`);
+  return names.length > 0;
+}
