@@ -192,6 +192,23 @@ describe("the WAL", () => {
     expect(await synced(one)).toContainEqual([".", expect.any(Number)]);
   });
 
+  test("is written with wal_mode fsync in safe mode, if the file system lacks the sync attribute", async () => {
+    vi.stubEnv("TMPDIR", "/dev/shm");
+    const one = await harness.start().finally(() => vi.unstubAllEnvs());
+    const fast = memberSpec(one, [one]);
+    const safe = { ...fast, replicaSet: fast.replicaSet && { ...fast.replicaSet, promise: "safe" as const } };
+    for (const [begin, mode] of [
+      [() => one.engine.configure(safe), "fsync"],
+      [() => one.engine.load(safe), "fsync"],
+      [() => one.engine.configure(fast), "write"],
+    ] as const) {
+      await begin();
+      expect(await one.option("wal_mode")).toBe(mode);
+      await one.kill();
+      await one.restart();
+    }
+  });
+
   test("gets no extra fsync when the operator sets wal_mode", async () => {
     const [one, other] = [await harness.start(), await harness.start()];
     for (const each of [one, other]) await each.process.evalAsAdmin(RECORD_FSYNCS);

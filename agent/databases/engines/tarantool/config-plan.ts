@@ -42,6 +42,8 @@ export interface StartRequest {
   readonly sources: readonly { readonly address: string; readonly uri: string }[];
   /** Whether this database may create the replica set if no source has its data. */
   readonly founds: boolean;
+  /** Whether each write must be on disk before it is acknowledged. */
+  readonly is_safe: boolean;
 }
 
 /** A reconfiguration of Tarantool: the argument of `change` in configuration.lua, with fields in execution order. */
@@ -91,6 +93,7 @@ export function planStart(self: TarantoolInstance, desired: DesiredEngineState):
     set: replicaSet && setOf(self, replicaSet, logins),
     sources,
     founds: isMaster && replicaSet?.exists !== true,
+    is_safe: replicaSet?.promise === "safe",
   };
 }
 

@@ -95,7 +95,8 @@ export class TarantoolEngine implements Engine, ShardingDriver {
       const state = await this.#inspect();
       if (state.status !== "bare") return;
       const start = planStart({ ...this.#options, version: state.version }, { ...desired, replicaSet: null });
-      await this.#start(state, { ...start, only_loads: true });
+      await this.#syncNewFilesFor(desired);
+      await this.#start(state, { ...start, is_safe: isSafe(desired), only_loads: true });
     });
   }
 
@@ -181,6 +182,7 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     const self: TarantoolInstance = { ...this.#options, version: state.version };
     const isStarted = state.status === "bare";
     if (isStarted) {
+      await this.#syncNewFilesFor(desired);
       await this.#start(state, planStart(self, desired));
       state = await this.#inspect();
     }
@@ -189,16 +191,20 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     if (onlyDeletes !== (state.only_deletes === true))
       await this.#execute("limit", { only_deletes: onlyDeletes });
     const { change, names } = planChange(self, state, desired);
-    if (change.is_safe !== this.#syncsNewFiles && this.#options.isSupervised === true) {
-      await this.#channel.syncNewFiles(change.is_safe);
-      this.#syncsNewFiles = change.is_safe;
-    }
+    await this.#syncNewFilesFor(desired);
     if (names.length > 0 || change.master !== state.master) {
       await this.#execute("change", change, ENGINE_CHANGE_MS_MAX);
       state = await this.#inspect();
     }
     if (change.follows) requireNotDiverged(state);
     return isStarted ? ["start", ...names] : names;
+  }
+
+  /** Must also precede a start, at which Tarantool chooses its `wal_mode` by the directory's attribute. */
+  async #syncNewFilesFor(desired: DesiredEngineState): Promise<void> {
+    if (isSafe(desired) === this.#syncsNewFiles || this.#options.isSupervised !== true) return;
+    await this.#channel.syncNewFiles(isSafe(desired));
+    this.#syncsNewFiles = isSafe(desired);
   }
 
   async #start(bare: InstanceState, request: object): Promise<void> {
@@ -239,6 +245,10 @@ export class TarantoolEngine implements Engine, ShardingDriver {
     this.#queue = result.catch(() => undefined);
     return result;
   }
+}
+
+function isSafe({ replicaSet }: DesiredEngineState): boolean {
+  return replicaSet?.promise === "safe";
 }
 
 function requireNotDiverged(state: InstanceState): void {

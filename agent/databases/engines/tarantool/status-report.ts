@@ -18,7 +18,7 @@ const WRITE_ERRORS = {
 };
 
 const NO_FSYNC_WARNING =
-  "if several hosts lose power simultaneously, writes acknowledged in the last second may be lost; set wal_mode to fsync and restart the database";
+  "if several hosts lose power simultaneously, writes acknowledged in the last second may be lost; restart the replicas with `muster databases upgrade NAME --restart`, which sets wal_mode to fsync";
 
 const NO_QUORUM_WARNING =
   "the primary refuses writes because too few replicas are available for a write quorum; bring them back, or lower durability with `muster databases change NAME --durability fast`";

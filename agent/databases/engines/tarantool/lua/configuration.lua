@@ -56,6 +56,7 @@ local function start(plan)
         cfg.replication_connect_quorum = 1
     end
     cfg.read_only = not is_new or source ~= nil
+    if plan.is_safe and cfg.wal_mode ~= 'fsync' then cfg.wal_mode = wal_sync.safe_wal_mode() end
     if not is_new then queue.block(cfg) end
     local ok, err = pcall(source and joining.join or is_new and data_loading.start_box or data_loading.load_data, cfg)
     if not ok then return {refused = {reason = tostring(err)}} end

@@ -42,6 +42,12 @@ local function write_through(path, should_sync)
     return is_applied
 end
 
+-- Returns the `wal_mode` with which a `safe` database starts. It is nil if the attribute works, because a database can
+-- then become `fast` without a restart.
+local function safe_wal_mode()
+    return not write_through('.', true) and 'fsync' or nil
+end
+
 local function newest_files()
     local files = fio.glob(fio.pathjoin(box.cfg.wal_dir, '*.xlog'))
     table.sort(files)
@@ -103,6 +109,7 @@ local function start()
 end
 
 return {
+    safe_wal_mode = safe_wal_mode,
     update_attributes = update_attributes,
     writes_through = writes_through,
     sync_files = sync_files,
