@@ -49,7 +49,7 @@ export interface EngineSetting {
   readonly command: readonly [string, ...string[]] | null;
   /** Whether the agent keeps the database running. */
   readonly managed: boolean;
-  /** Whether the database runs in its own systemd unit. If omitted, it does unless its `command` predates isolation. */
+  /** Whether the database runs in its own systemd unit. If omitted, it does. */
   readonly isolated?: boolean;
   readonly files?: RedisFiles;
 }

@@ -105,6 +105,7 @@ export async function checkSettings(file: string | undefined, nameLines: NameLin
   const { backup_path: backups, backup_s3_key_file: keyFile } = settings.database ?? {};
   const advice = [
     ...(await checkEngineFiles(settings.engines ?? [], CREDENTIALS_DIR)),
+    ...checkIsolation(settings),
     ...(await checkBucketKeyFile(keyFile, CREDENTIALS_DIR)),
     ...(await checkBackupEncryption(settings.database?.backup_encryption_key_file, CREDENTIALS_DIR)),
     ...(backups === undefined || keyFile !== undefined
@@ -121,21 +122,25 @@ export async function checkSettings(file: string | undefined, nameLines: NameLin
   };
 }
 
-/** Returns the names of managed engines that cannot be isolated and so run as the agent's user. */
-function unisolatedEngines({ engines = [], data_dir }: Settings): readonly string[] {
+/** Returns the names of managed engines that run as the agent's user. */
+function unisolatedEngines({ engines = [] }: Settings): readonly string[] {
   const hasSocket = existsSync(ROOT_HELPER_SOCKET);
-  const agent = ownerOf(String(data_dir));
   return engines
-    .filter(({ managed }) => managed !== false)
-    .filter(({ isolated, work_dir = "" }) => {
-      return (
-        !hasSocket ||
-        isolated === false ||
-        !isSafeUnitPath(work_dir) ||
-        ![agent, null].includes(ownerOf(work_dir))
-      );
-    })
+    .filter(({ managed, isolated }) => managed !== false && (!hasSocket || isolated === false))
     .map(({ name = "" }) => name);
+}
+
+/** Returns the advice for managed engines that would not start, because no unit can get their directory. */
+function checkIsolation({ engines = [], data_dir }: Settings): readonly string[] {
+  if (!existsSync(ROOT_HELPER_SOCKET)) return [];
+  const owners = [ownerOf(String(data_dir)), null];
+  return engines
+    .filter(({ managed, isolated }) => managed !== false && isolated !== false)
+    .filter(({ work_dir = "" }) => !isSafeUnitPath(work_dir) || !owners.includes(ownerOf(work_dir)))
+    .map(
+      ({ name = "" }) =>
+        `give the database ${name} a work_dir that the agent's user owns, without any of :"'\\%, or set \`isolated\` to false`,
+    );
 }
 
 function ownerOf(path: string): number | null {

@@ -8,7 +8,7 @@ import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { ownServiceName } from "#agent/lib/own-service-name.ts";
 import { ExitedAtOnce, type ProcessExit } from "./process-exit.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
-import { whyNotShareable, type IsolationTrial } from "./unit-isolation-fallback.ts";
+import { whyNotShareable } from "./shareable-directories.ts";
 import { rotateOutput, openOutput, outputLogPath } from "./output-log.ts";
 import { readOwnPidFile, writePidFile } from "./pid-file.ts";
 import type { Privileged } from "./root-helper-client.ts";
@@ -30,8 +30,11 @@ export interface Command {
   readonly service?: OwnService;
   /** Reason to run as the agent's user even though isolation is configured. */
   readonly exempt?: string;
-  /** Enables falling back to the agent's user for a program that may not work isolated in a systemd unit. */
-  readonly trial?: IsolationTrial;
+  /**
+   * Set for an operator's own command, which may need more than its unit allows. Returns why it must not start there
+   * although it could, or null. It is called while the program's files belong to the agent.
+   */
+  readonly whyNotIsolable?: () => Promise<string | null>;
 }
 
 export interface RunningProcess {
@@ -98,21 +101,14 @@ export async function collectUnitExit(
   return { exit: exit ?? { type: "unknown" }, isOutOfMemory };
 }
 
-/** Returns why a command cannot be isolated although the root helper is present, or null. Creates its directory. */
-export async function isolationObstacle(
-  { workDir, isolated, exempt, trial }: Command,
-  { privileged }: Deps,
-): Promise<string | null> {
-  if (privileged === null || isolated === undefined) return null;
-  await mkdir(workDir, { recursive: true, mode: 0o700 });
-  return exempt ?? (await whyNotShareable(isolated.folders)) ?? (await trial?.obstacle()) ?? null;
-}
-
-/** Starts a process that outlives the agent. Rejects if the program is missing or the signal aborts first. */
+/**
+ * Starts a process that outlives the agent. Rejects if the program is missing, if it cannot get the isolation that the
+ * host supports, or if the signal aborts first.
+ */
 export async function start(
   command: Command,
   deps: Deps,
-  { mayIsolate, signal }: { readonly mayIsolate: boolean; readonly signal: AbortSignal },
+  { signal }: { readonly signal: AbortSignal },
 ): Promise<RunningProcess> {
   const { workDir, isolated, service } = command;
   const { privileged } = deps;
@@ -120,7 +116,8 @@ export async function start(
   if (privileged !== null && service !== undefined && isPackagedService())
     return startOwnService({ ...command, service }, { ...deps, privileged }, signal);
   if (privileged === null || isolated === undefined) return startAsAgentUser(command, signal);
-  if (mayIsolate) return startIsolated({ ...command, ...isolated }, { ...deps, privileged }, signal);
+  if (command.exempt === undefined)
+    return startIsolated({ ...command, ...isolated }, { ...deps, privileged }, signal);
   const { unit, folders: directories } = isolated;
   if (((await stat(workDir)).mode & STICKY) !== 0 && (await whyNotShareable(directories)) === null) {
     const { pid } = await privileged({ do: "take", unit, folders: directories, forget: true });
@@ -154,12 +151,15 @@ async function startIsolated(
     hasSignalPipes = false,
     hasUserEntry = false,
     prepare = async () => [],
+    whyNotIsolable = async () => null,
   }: Command & NonNullable<Command["isolated"]>,
   deps: Deps & { readonly privileged: Privileged },
   signal: AbortSignal,
 ): Promise<RunningProcess> {
   const { privileged } = deps;
+  requireIsolable(await whyNotShareable(directories));
   const begin = async (): Promise<PrivilegedResponse> => {
+    requireIsolable(await whyNotIsolable());
     const extraArgs = await prepare();
     signal.throwIfAborted();
     const request = {
@@ -177,6 +177,13 @@ async function startIsolated(
   // Reuse a unit that is still running after a previous agent lost track of it.
   const { pid = (await begin()).pid ?? 0 } = await privileged({ do: "take", unit, folders: directories });
   return followUnit(workDir, { unit, pid }, deps, signal);
+}
+
+function requireIsolable(obstacle: string | null): void {
+  if (obstacle !== null)
+    throw new Error(
+      `it cannot run isolated: ${obstacle}; correct that, or set \`isolated\` to false for a database in the host's file`,
+    );
 }
 
 /** Records a unit's main process, and watches for its exit. Rejects with the reason if it has already exited. */

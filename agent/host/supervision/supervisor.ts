@@ -9,7 +9,8 @@ import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./proc
 import { rotateOutput } from "./output-log.ts";
 import { readOwnPidFile, removePidFile } from "./pid-file.ts";
 import { consecutiveExits, restartDelayMs } from "./restart-delay.ts";
-import { adopt, isolationObstacle, start, type Command } from "./start-or-adopt-process.ts";
+import { adopt, start, type Command } from "./start-or-adopt-process.ts";
+import { whyNotShareable } from "./shareable-directories.ts";
 import type { Privileged } from "./root-helper-client.ts";
 
 interface SupervisorDeps {
@@ -19,8 +20,8 @@ interface SupervisorDeps {
   readonly privileged?: Privileged | null;
 }
 
-const NOT_YET_TRIED =
-  "the agent will try to run the process as a separate user at the next restart; to trigger one, stop the process when a brief outage is acceptable";
+const ISOLATED_AT_NEXT_START =
+  "its next start is isolated, or else fails; if it needs more than its `work_dir`, set `isolated` to false in its settings";
 const OUTPUT_CHECK_MS = 10_000;
 const EXIT_POLL_MS = 20;
 
@@ -186,7 +187,6 @@ class SupervisedProcess implements AsyncDisposable {
       const exit = await this.#runOnce(detached);
       [this.pid, this.unit] = [null, null];
       if (detached.aborted) return;
-      this.command.trial?.ended(exit, { wasIsolated: this.whyNotIsolated === null });
       this.#watcher.ended?.(exit);
       exits = consecutiveExits(exits, this.#deps.clock.monotonicMs() - fromMs);
       // systemd restarts a service without backoff, and the pid file must keep up.
@@ -201,18 +201,10 @@ class SupervisedProcess implements AsyncDisposable {
     const over = new AbortController();
     try {
       const found = await adopt(this.command.workDir, this.#deps, detached);
-      const { isolated, trial } = this.command;
-      const obstacle = found?.unit ? null : await isolationObstacle(this.command, this.#deps);
-      const couldBeIsolated =
-        found?.unit === null && this.#deps.privileged !== null && isolated !== undefined && obstacle === null;
-      // An operator's running command is not restarted just for an isolation trial, since the trial may fail.
-      this.awaitsIsolation = couldBeIsolated && trial === undefined;
-      this.whyNotIsolated = couldBeIsolated && trial !== undefined ? NOT_YET_TRIED : obstacle;
-      const running =
-        found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: detached }));
+      await this.#checkIsolation(found === null ? this.command.exempt !== undefined : found.unit === null);
+      const running = found ?? (await start(this.command, this.#deps, { signal: detached }));
       [this.pid, this.unit] = [running.pid, running.unit];
       this.#isRestartedBySystemd = running.unit !== null && this.command.service !== undefined;
-      if (running.unit !== null) void this.#watchTrial(over.signal);
       this.#log.info(
         { pid: running.pid },
         found === null ? "started a process" : "adopted a running process",
@@ -226,14 +218,14 @@ class SupervisedProcess implements AsyncDisposable {
     }
   }
 
-  async #watchTrial(signal: AbortSignal): Promise<void> {
-    const { isolated, trial } = this.command;
-    try {
-      if (isolated !== undefined && (await trial?.passes(signal)) === false)
-        await this.#deps.privileged?.({ do: "signal", unit: isolated.unit, signal: "SIGKILL" });
-    } catch (err) {
-      if (!signal.aborted) this.#log.warn({ err }, "the isolation trial of a process could not be finished");
-    }
+  async #checkIsolation(runsAsAgent: boolean): Promise<void> {
+    const { isolated, exempt, whyNotIsolable } = this.command;
+    const lacksIsolation = runsAsAgent && this.#deps.privileged !== null && isolated !== undefined;
+    // A running process is not restarted for its isolation if it might not start again.
+    const mayFail =
+      lacksIsolation && (whyNotIsolable !== undefined || (await whyNotShareable(isolated.folders)) !== null);
+    this.whyNotIsolated = lacksIsolation ? (exempt ?? (mayFail ? ISOLATED_AT_NEXT_START : null)) : null;
+    this.awaitsIsolation = lacksIsolation && this.whyNotIsolated === null;
   }
 
   async #rotateOutput(): Promise<void> {

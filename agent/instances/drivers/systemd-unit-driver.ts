@@ -16,7 +16,7 @@ import { ALL_START_DEFAULTS, StartDefaultNames } from "#shared/model/start-defau
 import type { InstanceUsage, ImageSetting } from "#agent/ports/instances.ts";
 import { describeExit } from "#agent/host/supervision/process-exit.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/host/supervision/process-identity.ts";
-import { whyNotShareable } from "#agent/host/supervision/unit-isolation-fallback.ts";
+import { whyNotShareable } from "#agent/host/supervision/shareable-directories.ts";
 import { readOutputTail, outputLogPath } from "#agent/host/supervision/output-log.ts";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { collectUnitExit } from "#agent/host/supervision/start-or-adopt-process.ts";

@@ -118,7 +118,6 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
          apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
       );
       await eventually("muster instances | grep -c ' running '").toBe("3\n");
-      await eventually(`${NOT_ISOLATED} | wc -l`).toBe("3\n");
       await eventually(redis("get kept")).toBe("1\n1\n1\n");
       expect(await run("curl -sf 192.0.2.2/starts")).toBe("33\n");
       await run("muster databases backup plain; muster databases backup custom");
@@ -144,31 +143,26 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
       expect(await run(`pvs --noheadings -o pv_attr ${device}`)).not.toContain("a");
     }
 
-    async function restartDatabasesWithGrantedDirectory(): Promise<void> {
-      await run(`rm /srv/granted/log; kill $(${DATABASE_PIDS})`);
-      await eventually("cat /srv/granted/log").toBe("ran\nran\n");
-      await eventually(DATABASE_USERS).toMatch(/^(?:\d{10} ){2}muster muster muster\n$/);
-      await eventually(`${NOT_ISOLATED} | grep -c 'set .isolated. to true'`).toBe("3\n");
-    }
-
-    async function restartDatabasesIntoUnits(): Promise<void> {
+    async function exemptDatabaseThatNeedsMore(): Promise<void> {
+      await eventually("muster replicasets | grep -c ' online '").toBe("4\n");
+      await eventually("muster status --all || true").toMatch(/is down: crash-looping/);
+      await run("rm /srv/granted/log");
       await run(
-        `sed -i 's/"engine":/"isolated":true,&/g' /etc/muster/muster.json; systemctl restart muster
-         kill $(${DATABASE_PIDS})`,
+        `sed -i 's/"name":"hidden"/"isolated":false,&/' /etc/muster/muster.json; systemctl restart muster`,
       );
+      await eventually("cat /srv/granted/log").toBe("ran\n");
       await eventually(DATABASE_USERS).toMatch(/^(?:\d{10} ){4}muster\n$/);
-      await eventually(NOT_ISOLATED).toMatch(/^.*the command failed in an isolated systemd unit.*\n$/);
+      await eventually(NOT_ISOLATED).toMatch(/^.*`isolated` is false.*\n$/);
       await eventually("muster replicasets | grep -c ' online '").toBe("5\n");
       await eventually(redis("get kept")).toBe("1\n1\n1\n");
       await run("for name in blank custom app hidden; do muster databases backup $name; done");
     }
 
-    test("keep their processes, files, arguments and permissions, and custom commands are isolated on request", async () => {
+    test("keep their processes, files, arguments and permissions, and custom commands run isolated or not at all", async () => {
       await upgradeWithoutRestartingWorkloads();
       await restartInstancesWithFilesAndBridges();
       await maintainExistingVolumeGroup();
-      await restartDatabasesWithGrantedDirectory();
-      await restartDatabasesIntoUnits();
+      await exemptDatabaseThatNeedsMore();
     });
   },
 );

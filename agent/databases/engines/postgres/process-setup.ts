@@ -15,7 +15,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import { storedTlsFiles } from "./cluster-tls.ts";
 import { PostgresEngine } from "./driver.ts";
-import { DATA_DIRECTORY, GUARD_SOCKET, REWOUND_WAL_PREFIX } from "./guard/messages.ts";
+import { DATA_DIRECTORY, REWOUND_WAL_PREFIX } from "./guard/messages.ts";
 import { findInstallations, parseVersion } from "./installations.ts";
 import { LocalControl } from "./local-control.ts";
 import { localSessions } from "./open-session.ts";
@@ -84,8 +84,7 @@ async function hostPostgres(
     { clock, tlsFiles, retainRewoundWal, damageFile: join(directory, "damage.json") },
     { workDir, port: listen.port },
   );
-  const endpoint = { path: root.below(GUARD_SOCKET).text };
-  const isolation = isolationOf({ clock }, setting, { directory, endpoint, hasUserEntry: true });
+  const isolation = isolationOf(setting, { directory, hasUserEntry: true });
   const data = async (): Promise<DataFiles> => {
     // Only the server's user can read its directory while it runs.
     const { state } = await control.guard({ type: "state" }).catch(() => ({ state: null }));

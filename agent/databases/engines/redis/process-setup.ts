@@ -96,10 +96,9 @@ async function hostRedis(
       .catch(() => {});
     return extraArgs;
   };
-  const isolation = isolationOf({ clock }, setting, {
+  const isolation = isolationOf(setting, {
     directory,
     shared: isOwn ? [{ path: directory, names: ["redis.conf"] }] : [],
-    endpoint,
     hasSignalPipes: true,
     obstacle: () => driver.whyNotIsolable({ ...setting, locate }, program),
   });

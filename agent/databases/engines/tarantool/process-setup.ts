@@ -69,7 +69,7 @@ async function hostTarantool(
     return [];
   };
   const adminSocket = join(workDir, "admin.sock");
-  const isolation = isolationOf({ clock }, setting, { directory, endpoint: { path: adminSocket } });
+  const isolation = isolationOf(setting, { directory });
   const program = { command: command ?? (["tarantool", INIT_FILE] as const), prepare, ...isolation };
   const run = (): void => supervisor.run({ ...program, workDir }, watcher);
   const console = new ConsoleOwnership(workDir);

@@ -41,7 +41,6 @@ test("bounds the output of a short-lived process when it starts", async () => {
   const deps = { clock: new SystemClock(), privileged: null };
   const command = ["sh", "-c", "echo anew; sleep 0.1"] as const;
   const running = await start({ command, workDir: own.path }, deps, {
-    mayIsolate: true,
     signal: new AbortController().signal,
   });
   await running.ended;
