@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { createServer, type AddressInfo, type Socket } from "node:net";
+import { createServer, type AddressInfo } from "node:net";
 import { PassThrough, type Readable, type Writable } from "node:stream";
 
 import type { Command } from "commander";
@@ -14,6 +14,7 @@ import {
 import { printError } from "#agent/cli/output/terminal-output.ts";
 import { CONSOLE_INPUT_BYTES_MAX } from "#shared/contract/instances.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { acceptOwnClient } from "./accept-own-client.ts";
 
 /** Ctrl-] detaches from the console, as in telnet and virsh. */
 const ESCAPE_BYTE = 0x1d;
@@ -58,10 +59,7 @@ async function attachSerial(target: Target, instance: string): Promise<void> {
   }
 }
 
-/**
- * Proxies an instance's VNC screen to a local port. The port closes after the first connection, so that other local
- * users cannot connect.
- */
+/** Proxies an instance's VNC screen to one viewer on a local port. */
 async function proxyVnc(target: Target, instance: string, port: number): Promise<void> {
   // Open and close a session first, to fail before the user starts a VNC viewer.
   const { session: probe } = await open(target, instance, "vnc");
@@ -73,9 +71,10 @@ async function proxyVnc(target: Target, instance: string, port: number): Promise
   printError(
     `to see the screen of ${instance}, connect a VNC viewer to 127.0.0.1:${(server.address() as AddressInfo).port}`,
   );
-  const [viewer] = (await once(server, "connection")) as [Socket];
-  server.close();
-  viewer.on("error", () => viewer.destroy());
+  const uids = [0, process.getuid?.() ?? 0, Number(process.env["SUDO_UID"] ?? 0)];
+  const viewer = await acceptOwnClient(server, uids, () =>
+    printError("refused a viewer that another user runs; start it as the user of this command"),
+  );
   try {
     const { session } = await open(target, instance, "vnc");
     await relay(target, session, { input: viewer, output: viewer, escapeByte: null });
