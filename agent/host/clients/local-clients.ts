@@ -28,8 +28,8 @@ export function localClients(group = "muster"): LocalClients {
 
 function isOwnAddress(address: string): boolean {
   const own = Object.values(networkInterfaces()).flatMap((entries = []) => entries);
-  const wanted = canonicalAddress(address.split("%")[0] ?? "");
-  return isLoopback(address) || own.some((entry) => canonicalAddress(entry.address) === wanted);
+  const canonical = canonicalAddress(address.split("%")[0] ?? "");
+  return isLoopback(address) || own.some((entry) => canonicalAddress(entry.address) === canonical);
 }
 
 /** Returns the names of a user's groups from the system's user database; none for an unknown user. */

@@ -14,7 +14,7 @@ import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
 // Tests which of a host's own users may bootstrap it.
 
-const NOBODY = 65_534;
+const OTHER_UID = 65_534;
 const HAS_IPV6 = (await readFile("/proc/net/if_inet6", "utf8").catch(() => "")).includes("lo");
 const OWN_ADDRESSES = Object.values(networkInterfaces())
   .flatMap((entries = []) => entries)
@@ -56,18 +56,18 @@ describe("the owner of a connection", () => {
 
   // Only root can start a process as another user.
   describe.skipIf(process.getuid?.() !== 0)("other users", () => {
-    test.each(OWN_ADDRESSES)("nobody is unprivileged at %s", async (host) => {
-      expect(await localClients().kindOf(await acceptFrom(NOBODY, host))).toBe("unprivileged");
+    test.each(OWN_ADDRESSES)("another user is unprivileged at %s", async (host) => {
+      expect(await localClients().kindOf(await acceptFrom(OTHER_UID, host))).toBe("unprivileged");
     });
 
     test("a member of the group is an administrator, and a user without an account is not", async () => {
-      const clients = localClients((await runTool(["id", "-gn", String(NOBODY)])).stdout.trim());
-      expect(await clients.kindOf(await acceptFrom(NOBODY))).toBe("administrator");
+      const clients = localClients((await runTool(["id", "-gn", String(OTHER_UID)])).stdout.trim());
+      expect(await clients.kindOf(await acceptFrom(OTHER_UID))).toBe("administrator");
       expect(await clients.kindOf(await acceptFrom(54_321))).toBe("unprivileged");
     });
 
     test("a closed socket, which the kernel lists as root's, is unprivileged", async () => {
-      const socket = await acceptFrom(NOBODY);
+      const socket = await acceptFrom(OTHER_UID);
       socket.resume().write("\n");
       await once(socket, "end");
       const port = socket.remotePort?.toString(16).toUpperCase().padStart(4, "0");

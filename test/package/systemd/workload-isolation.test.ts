@@ -46,7 +46,7 @@ scaling_groups:
 /** Prints the IPC namespace, the file system of /dev/shm and the user of the host and of each workload's unit. */
 const IDENTITIES = `
   for pid in 1 $(systemctl show --value --property=MainPID 'muster-instance-*' 'muster-database-*' 'muster-balancer-*'); do
-    echo $(readlink /proc/$pid/ns/ipc) $(stat -c %d /proc/$pid/root/dev/shm) $(awk '/^Uid/ { print $2 }' /proc/$pid/status)
+    echo $(readlink /proc/$pid/ns/ipc) $(nsenter --target $pid --mount stat -c %d /dev/shm) $(awk '/^Uid/ { print $2 }' /proc/$pid/status)
   done`;
 
 describe.skipIf(deb === "")("what units share", () => {
