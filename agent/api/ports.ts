@@ -148,7 +148,7 @@ export interface Queries {
   readonly inventory: Inventory;
   readonly membership: Membership;
   readonly agent: AgentInfo;
-  readonly logins: Pick<Logins, "open" | "encrypt" | "status">;
+  readonly logins: Pick<Logins, "open" | "encrypt" | "status" | "cipher" | "awaitKey">;
   status(): ReturnType<Registry["status"]>;
   /** Returns the cluster's other live incarnation during a split brain, otherwise null. */
   split(): Split | null;

@@ -12,6 +12,7 @@ import type { LoginKey } from "#shared/registry/records/database-login-encryptio
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { ValueEncryption } from "./value-encryption.ts";
 
 const COMMAND_CHARS_MAX = 128 * 1024;
 const BACKOFF_INITIAL_MS = 500;
@@ -26,11 +27,14 @@ interface Deps {
 }
 
 type EncryptCommand = CommandOf<"logins.seal">;
-type ReencryptCommand = CommandOf<"secret.reencrypt"> | CommandOf<"acme.reencrypt">;
+type ReencryptCommand =
+  | CommandOf<"secret.reencrypt">
+  | CommandOf<"acme.reencrypt">
+  | CommandOf<"values.encrypt">;
 
 /**
  * Creates the cluster's login encryption key, and rotates it when a removed host may hold it or it is lost. Encrypts
- * logins and secrets that are stored in clear text or under another key.
+ * logins, secrets and workloads' values that are stored in clear text or under another key.
  *
  * A key is activated once every live voter has it on disk and those voters form a quorum. Any member that can commit an
  * encrypted login or recover the cluster therefore has the key or can fetch it.
@@ -43,6 +47,7 @@ export class LoginEncryption implements Controller {
   #rotateAtMs = 0;
   /** Fingerprint of the registry state in which no database login was left to encrypt. */
   #completedFingerprint = "";
+  readonly #values = new ValueEncryption();
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -58,7 +63,7 @@ export class LoginEncryption implements Controller {
       return;
     }
     if (!keys.held.has(key.id)) return;
-    const command = this.#nextEncryptCommand(state, key);
+    const command = this.#nextEncryptCommand(state, key) ?? this.#values.next(state, keys, key.id);
     if (command !== null) this.#begin(nowMs, () => this.#submit(command));
     else if (nowMs >= this.#rotateAtMs && isKeyExposed(state, key)) {
       this.#begin(nowMs, async () => {

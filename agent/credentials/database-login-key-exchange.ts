@@ -15,6 +15,8 @@ import type { LoginKeyFiles } from "./database-login-key-files.ts";
 import { LoginKey } from "./database-login-cipher.ts";
 import { requiredKeyIds, reencryptLogins, reencryptSecret } from "./database-node-login-encryption.ts";
 import type { EncryptedValue } from "#shared/registry/queries/site-certificates.ts";
+import type { ValueCipher } from "#shared/model/workload-values.ts";
+import { valueCipher } from "./value-cipher.ts";
 
 const refuseKey = peerRefused(
   "the member sent an invalid or unexpected encryption key for database credentials",
@@ -122,6 +124,15 @@ export class LoginKeyExchange implements LoginKeys, AsyncDisposable {
 
   reencrypt(node: RegisteredNode, id: string): ReencryptedLogins {
     return reencryptLogins(node, this.#deps.files.keys, id);
+  }
+
+  cipherFor(id: string): ValueCipher {
+    const { keys } = this.#deps.files;
+    const byId = (one: string): LoginKey | undefined => {
+      if (!keys.has(one)) this.requestKey(one);
+      return keys.get(one);
+    };
+    return valueCipher({ active: () => keys.get(id) ?? null, byId });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -27,6 +27,8 @@ import {
   encryptLogin,
   secretLocation,
 } from "./database-node-login-encryption.ts";
+import { valueCipher } from "./value-cipher.ts";
+import { storesEncryptedValues } from "#shared/registry/level-6/readers.ts";
 
 // The leader generates the login key, and activates it when every live voter has it on disk.
 // Joining hosts fetch it from a member. When a host leaves or is removed, the cluster rotates the key and re-encrypts
@@ -36,6 +38,7 @@ import {
 
 /** How long a command waits for a login key that is still being created, or fetched after a join. */
 const KEY_WAIT_MS_MAX = 10_000;
+const NO_KEY = "the cluster has no encryption key yet";
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit" | "onChange" | "onReset" | "watch">;
@@ -100,7 +103,7 @@ export class LoginEncryption implements Logins {
 
   encrypt: Logins["encrypt"] = async (login, node, signal, field = "user") => {
     const key = await this.#waitForActiveKey(signal);
-    if (key === null) throw unavailable("the cluster has no encryption key yet");
+    if (key === null) throw unavailable(NO_KEY);
     return encryptLogin(login, node, field, key);
   };
 
@@ -108,17 +111,37 @@ export class LoginEncryption implements Logins {
     canEncrypt: () => this.#deps.files.keys.has(loginKeyOf(this.#deps.registry.state)?.id ?? ""),
     encrypt: async (secret, what) => {
       const key = await this.#waitForActiveKey(undefined);
-      if (key === null) throw unavailable("the cluster has no encryption key yet");
+      if (key === null) throw unavailable(NO_KEY);
       return key.encrypt(secret, secretLocation(what));
     },
-    open: (encrypted, what) => {
-      const key = this.#deps.files.keys.get(keyIdOf(encrypted));
-      if (key === undefined) this.#deps.exchange.requestKey(keyIdOf(encrypted));
-      return key?.decrypt(encrypted, secretLocation(what)) ?? null;
-    },
+    open: (encrypted, what) =>
+      this.#keyOrRequest(keyIdOf(encrypted))?.decrypt(encrypted, secretLocation(what)) ?? null,
     isCurrent: (encrypted) => keyIdOf(encrypted) === loginKeyOf(this.#deps.registry.state)?.id,
     onKey: (listener) => this.#deps.files.onAdded(listener),
   };
+
+  readonly cipher = valueCipher({
+    active: () => {
+      const { state } = this.#deps.registry;
+      if (!storesEncryptedValues(state)) return null;
+      const inUse = loginKeyOf(state);
+      const key = inUse && this.#deps.files.keys.get(inUse.id);
+      if (key) return key;
+      throw unavailable(inUse === null ? NO_KEY : this.#whyMissing(inUse.id));
+    },
+    byId: (id) => this.#keyOrRequest(id),
+  });
+
+  readonly awaitKey = async (): Promise<void> => {
+    // Only a request that has a value to encrypt fails without the key.
+    await this.#waitForActiveKey(undefined).catch(() => undefined);
+  };
+
+  #keyOrRequest(id: string): LoginKey | undefined {
+    const key = this.#deps.files.keys.get(id);
+    if (key === undefined) this.#deps.exchange.requestKey(id);
+    return key;
+  }
 
   readonly datagramKey: DatagramKey = {
     current: () =>
@@ -184,9 +207,7 @@ export class LoginEncryption implements Logins {
       watches.use(registry.onReset(notify));
       watches.use(files.onAdded(notify));
       if (await Promise.race([changed.promise, timedOut.promise])) {
-        throw unavailable(
-          inUse === null ? "the cluster has no encryption key yet" : this.#whyMissing(inUse.id),
-        );
+        throw unavailable(inUse === null ? NO_KEY : this.#whyMissing(inUse.id));
       }
     }
   }

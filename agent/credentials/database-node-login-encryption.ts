@@ -15,6 +15,7 @@ import {
 import type { RegistryState } from "#shared/registry/state.ts";
 import { keyIdOf, type LoginKey, type LoginLocation } from "./database-login-cipher.ts";
 import { acmeKeysOf, type EncryptedValue } from "#shared/registry/queries/site-certificates.ts";
+import { valueKeyIds } from "./value-cipher.ts";
 
 type Keys = ReadonlyMap<string, LoginKey>;
 
@@ -90,7 +91,7 @@ export function hasLogins(command: Command): boolean {
 }
 
 export function requiredKeyIds(state: Readonly<RegistryState>): Set<string> {
-  const needed = new Set<string>();
+  const needed = new Set(valueKeyIds(state));
   const inUse = loginKeyOf(state);
   if (inUse !== null) needed.add(inUse.id);
   for (const node of loginHolders(state)) for (const id of keyIdsOf(node)) needed.add(id);

@@ -106,6 +106,7 @@ import { describeHold, holdOf } from "#shared/registry/queries/held-workloads.ts
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import type { LeftoverPaths } from "#agent/ports/leftovers.ts";
+import type { ValueCipher } from "#shared/model/workload-values.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -132,6 +133,8 @@ interface Deps extends Pick<StepDeps, "keepOutput"> {
   readonly log: Log;
   readonly transport: FileTransport;
   readonly timings?: Timings;
+  readonly cipher: ValueCipher;
+  readonly awaitKey?: () => Promise<void>;
   /** Both are omitted if instances get nothing from the registry's images and secrets. */
   readonly images?: RegistryImages;
   readonly environment?: EnvironmentResolver;
@@ -256,7 +259,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const exportOf = (name: string): string => this.#exports.directoryOf(name);
     this.#transfers = this.#stack.use(new DiskTransfers({ ...deps, ...disks, exportOf }));
     this.#exports = new Exports(
-      { registry, storage: this.#storage, transfers: this.#transfers, ...disks, ...replacing },
+      { ...deps, storage: this.#storage, transfers: this.#transfers, ...disks, ...replacing },
       { directory: options.exports, dataDir, refusal: () => options.exportRefusal ?? null },
     );
     this.retainedFiles = new MeshRetainedFiles({
@@ -276,7 +279,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#provisioning = provisioningOf({ ...deps, whyNoBalancer: () => this.#whyNoBalancer() }, hostDrivers);
     const { provide, redact } = this.#provisioning;
     this.insideChecks = insideChecksOf({ registry, redact, drivers: hostDrivers });
-    this.#osInstaller = new OsInstaller({ registry, clock, self }, hostDrivers.definitions);
+    this.#osInstaller = new OsInstaller({ ...deps, self }, hostDrivers.definitions);
     const { vm: driver } = hostDrivers.drivers;
     const reconcilerOf = (uuid: string): InstanceReconciler => this.#ensureReconciler(uuid);
     this.#migrations = new Migrations({

@@ -1,6 +1,6 @@
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
-import { findCredentialsInArguments } from "#shared/lib/find-credentials.ts";
-import { hasUnprefixedVariables, literalSecretsIn } from "#shared/model/instance-environment.ts";
+import { findCredentials, findCredentialsInArguments } from "#shared/lib/find-credentials.ts";
+import { hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { INSTANCE_KINDS, type OutdatedSecrets } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -13,6 +13,8 @@ import { isSet } from "#shared/model/instance-fields.ts";
 import { bindsClusterAddress } from "#shared/instances/listen-addresses.ts";
 import { startedWithout } from "#shared/instances/pending-defaults.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
+import { decryptValues, requireValues, valuesOf, type ValueCipher } from "#shared/model/workload-values.ts";
+import { paramsOf } from "#shared/scaling-groups/profile-instance-template.ts";
 
 const QUORUM_TIMEOUT_MS = 1000;
 
@@ -22,6 +24,9 @@ interface Deps {
   readonly environment?: EnvironmentResolver;
   /** Returns why this host's load balancer will not start by itself, or null if it may. */
   readonly whyNoBalancer?: () => string | null;
+  readonly cipher: ValueCipher;
+  /** Waits a while for the active key, which a host may lack just after a join or a restart. */
+  readonly awaitKey?: () => Promise<void>;
 }
 
 interface Host extends Pick<HostDrivers, "systems" | "registryImages" | "exposureOf"> {
@@ -31,7 +36,7 @@ interface Host extends Pick<HostDrivers, "systems" | "registryImages" | "exposur
 
 export interface Provisioning {
   readonly provide: Provide;
-  /** Masks an instance's secrets in its output, also those that are written in its variables and its command. */
+  /** Masks an instance's secrets in its output, also its values and the passwords in its command. */
   readonly redact: (instance: Partial<Instance>, output: string) => string;
   readonly exposureOf: HostDrivers["exposureOf"];
   /** Whether a running instance was given an address that its host has left. A VM is never restarted for that. */
@@ -42,12 +47,22 @@ export interface Provisioning {
 
 /** Collects what an instance gets from the registry at its start. Root's opt-in is enforced here, on the host. */
 export function provisioningOf(
-  { registry, images, environment, whyNoBalancer = () => null }: Deps,
+  { registry, images, environment, cipher, awaitKey, whyNoBalancer = () => null }: Deps,
   host: Host,
 ): Provisioning {
   return {
     async provide(instance, signal) {
-      const { uuid, system: image, kind, env, files = {}, command = [] } = instance;
+      await awaitKey?.();
+      const stored = { ...instance, params: paramsOf(registry.state, instance) };
+      const {
+        uuid,
+        system: image,
+        kind,
+        env,
+        params,
+        files = {},
+        command = [],
+      } = requireValues(stored, cipher);
       const isOwn = host.systems.some((one) => one.name === image && one.kind === kind);
       const isStored = !isOwn && registry.state.images.has(image);
       if (command.length > 0 && !isStored)
@@ -73,6 +88,7 @@ export function provisioningOf(
       };
       return {
         ...resolved,
+        params,
         ...withFiles(resolved.secretFiles, files),
         ...environment?.networkOf(instance),
         needsIsolation,
@@ -80,7 +96,8 @@ export function provisioningOf(
         ...(imageDirectory !== undefined && { imageDirectory }),
       };
     },
-    exposureOf: host.exposureOf,
+    exposureOf: (instance, desired) =>
+      host.exposureOf(instance, { ...desired, ...decryptValues({ params: desired.params }, cipher) }),
     usesFormerAddress(instance, status) {
       const { host, kind } = instance;
       const { addrIndex = 0 } = registry.state.members.get(host ?? "") ?? {};
@@ -102,11 +119,11 @@ export function provisioningOf(
       return null;
     },
     redact(instance, output) {
-      const { env = {}, params = {}, system: image = "" } = instance;
-      const command = instance.command ?? registry.state.images.get(image)?.definition.command ?? [];
+      const command =
+        instance.command ?? registry.state.images.get(instance.system ?? "")?.definition.command ?? [];
+      const values = [...valuesOf(instance).values()].map(cipher.decrypt);
       const literals = [
-        ...literalSecretsIn(env),
-        ...literalSecretsIn(params),
+        ...values.flatMap(secretsInValue),
         ...credentialsIn([...(instance.entrypoint ?? []), ...command]),
       ];
       return environment?.redact(withSecretFiles(instance), output, literals) ?? output;
@@ -129,6 +146,12 @@ function withFiles(
     secretFiles: Object.fromEntries(Object.entries(resolved).filter(([name]) => !Object.hasOwn(files, name))),
     mountedFiles: Object.fromEntries(contents),
   };
+}
+
+/** A program may print a whole value, or only the password in it. A flag or a small number is too common to mask. */
+function secretsInValue(value: string): readonly string[] {
+  if (/^(?:true|false|\d{1,5})$/i.test(value)) return [];
+  return [value, ...findCredentials(value).map(([from, to]) => value.slice(from, to))];
 }
 
 function credentialsIn(command: readonly string[]): readonly string[] {

@@ -3,6 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { EncryptedValue } from "#shared/registry/queries/site-certificates.ts";
+import type { ValueCipher } from "#shared/model/workload-values.ts";
 
 export interface LoginsStatus {
   /** Whether database logins are stored encrypted. */
@@ -34,6 +35,10 @@ export interface Logins {
     signal?: AbortSignal,
     field?: LoginField,
   ) => Promise<EncryptedLogin>;
+  /** Encrypts and decrypts workloads' variables, files and parameters. */
+  readonly cipher: ValueCipher;
+  /** Waits a while for the active key, which a new cluster or a new member may still lack. Never rejects. */
+  readonly awaitKey: () => Promise<void>;
   status(): LoginsStatus;
 }
 
@@ -77,6 +82,8 @@ export interface LoginKeys {
   reencrypt(node: RegisteredNode, id: string): ReencryptedLogins;
   /** Returns a secret's ciphertext under key `id`, or null if it uses that key or this host cannot decrypt it. */
   reencryptSecret(secret: EncryptedValue, id: string): string | null;
+  /** Returns the cipher that encrypts workloads' values with key `id`, which this host must hold. */
+  cipherFor(id: string): ValueCipher;
 }
 
 /** This host's login keys as text, for encrypted backups. */

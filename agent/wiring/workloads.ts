@@ -159,6 +159,8 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
     leaseManager,
     timings,
     images,
+    cipher: logins.cipher,
+    awaitKey: logins.awaitKey,
     environment: new EnvironmentResolver({
       ...common,
       secrets: logins.secrets,

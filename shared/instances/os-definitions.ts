@@ -5,7 +5,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ResolvedNic } from "./nics.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
 import { hostOf, DISK_TASK_TIMEOUT_MS, hostTaskStep } from "./job-steps.ts";
-import { visibleParamsOf } from "./status-views.ts";
+import { ordinaryParamsOf } from "./status-views.ts";
 import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
 // The inputs that Ganeti OS definition scripts receive about a VM; see ganeti-os-interface(7).
@@ -57,7 +57,7 @@ export function osVerificationSteps(
   const offered = liveReportOf(view, host.peer)?.instances?.systems ?? [];
   const match = offered.find(({ name }) => name === image) ?? offered.find(isNamed);
   if (match?.verifies !== true) return [];
-  const visible = visibleParamsOf({ ...instance, params }, true);
+  const visible = ordinaryParamsOf({ ...instance, params });
   return [hostTaskStep(VERIFY_OS_TASK, host, { system: image, params: visible }, DISK_TASK_TIMEOUT_MS)];
 }
 

@@ -5,6 +5,8 @@ import { instancesByName, assignedHostOf } from "#shared/registry/queries/instan
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+import { shownValues, type ValueCipher } from "#shared/model/workload-values.ts";
+import { maskedParams } from "#shared/model/instance-fields.ts";
 
 /** An instance's status, as named by Ganeti's remote API. */
 type InstanceStatus =
@@ -45,11 +47,16 @@ export function isRunning({ report }: Pick<InstanceView, "report">): boolean | n
   return report === null ? null : report.state === "up" || report.state === "stopping";
 }
 
-/** An instance's parameters. Only administrators see secrets, and no caller sees the `user_data` of a guest. */
-export function visibleParamsOf({ kind, params }: Instance, showsSecrets: boolean): Instance["params"] {
+/** An instance's parameters as they are stored, without the `user_data` of a guest. */
+export function ordinaryParamsOf({ kind, params }: Instance): Instance["params"] {
   const { user_data: _hidden, ...rest } = params;
-  const visible = INSTANCE_KINDS[kind].isGuest ? rest : params;
-  return showsSecrets ? visible : (withoutSecrets(visible) as Instance["params"]);
+  return INSTANCE_KINDS[kind].isGuest ? rest : params;
+}
+
+/** An instance's parameters for a caller. Only one who may read secrets has a `cipher`. */
+export function visibleParamsOf(instance: Instance, cipher: ValueCipher | null): Instance["params"] {
+  const params = ordinaryParamsOf(instance);
+  return cipher === null ? maskedParams(params) : shownValues({ params }, cipher).params;
 }
 
 /** A VM's hypervisor parameters. Only administrators see passwords among its kernel's arguments. */

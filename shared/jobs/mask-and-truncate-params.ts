@@ -1,14 +1,7 @@
 import { byText } from "#shared/lib/canonical-json.ts";
-import {
-  isSecret,
-  isTextList,
-  maskedArguments,
-  maskedText,
-  withoutSecrets,
-} from "#shared/lib/mask-secrets.ts";
-import { pickFields } from "#shared/lib/pick-fields.ts";
+import { isSecret, isTextList, maskedArguments, maskedText } from "#shared/lib/mask-secrets.ts";
 import { JOB_PARAMS_CHARS_MAX } from "#shared/registry/limits.ts";
-import type { JobOp } from "#shared/registry/records/job.ts";
+import { withoutParameters } from "#shared/registry/queries/masked-operations.ts";
 
 const MASK = "[secret]";
 /** Truncation limits for job parameters. The tight limits apply to operations with very many values. */
@@ -18,18 +11,10 @@ const TIGHT_LIMITS = { chars: 64, items: 16, depth: 4 };
 /** Returns an operation's parameters as stored in its job, with secrets masked and long values truncated. */
 export function sanitizeParams(params: Readonly<Record<string, unknown>>): Record<string, unknown> {
   for (const limits of [DEFAULT_LIMITS, TIGHT_LIMITS]) {
-    const sanitized = sanitizeValue(params, limits, 0) as Record<string, unknown>;
+    const sanitized = sanitizeValue(withoutParameters(params), limits, 0) as Record<string, unknown>;
     if (JSON.stringify(sanitized).length <= JOB_PARAMS_CHARS_MAX) return sanitized;
   }
   return {};
-}
-
-/** Masks an instance's parameters in a stored operation again, since an earlier version recognized fewer secrets. */
-export function maskedOperation(op: JobOp): JobOp {
-  const masked = (values: JobOp["params"]) => withoutSecrets(values, () => false);
-  const params = { ...op.params, ...masked(pickFields(op.params, ["osparams", "hvparams"])) };
-  const showsParams = ["OP_INSTANCE_SET_PARAMS", "OP_INSTANCE_QUERY_DATA"].includes(op.name);
-  return { ...op, params, ...(showsParams && masked({ result: op.result })) };
 }
 
 function sanitizeValue(value: unknown, limits: typeof DEFAULT_LIMITS, depth: number): unknown {

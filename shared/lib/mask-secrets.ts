@@ -61,7 +61,8 @@ export function isTextList(value: unknown): value is readonly string[] {
 /** Whether a client has written back a stored value as it is shown, by this version or by an earlier one. */
 export function isWrittenBack(given: unknown, stored: unknown, masked: unknown): boolean {
   if (given === masked || given === stored) return true;
-  if (typeof stored === "string") return given === stored.replaceAll(FORMER_PATTERN, `:${MASK}@`);
+  if (typeof stored === "string")
+    return given === maskedText(stored) || given === stored.replaceAll(FORMER_PATTERN, `:${MASK}@`);
   if (!isContainer(given) || !isContainer(stored)) return false;
   const keys = Object.keys(stored);
   return (
@@ -75,9 +76,13 @@ export function isWrittenBack(given: unknown, stored: unknown, masked: unknown):
 const isContainer = (value: unknown): value is Values => typeof value === "object" && value !== null;
 
 /** Lets a client write back masked data: a value equal to the masked stored value keeps the stored one. */
-export function restoreMaskedSecrets<T extends Values>(given: T, stored: Values): T {
+export function restoreMaskedSecrets<T extends Values>(
+  given: T,
+  stored: Values,
+  mask: (values: Values) => Values = withoutSecrets,
+): T {
   if (!JSON.stringify(given).includes(MASK)) return given;
-  const maskedStored = withoutSecrets(stored);
+  const maskedStored = mask(stored);
   return Object.fromEntries(
     Object.entries(given).map(([name, value]) => {
       const isUnchanged =

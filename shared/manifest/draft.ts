@@ -26,6 +26,7 @@ import { reduceAsDeployer } from "#shared/registry/deployers/command-limits.ts";
 import type { Deployer } from "#shared/registry/deployers/own-objects.ts";
 import { isOwnPath, requireOwnChange } from "./deployer-manifest.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import type { ValueCipher } from "#shared/model/workload-values.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
@@ -40,6 +41,7 @@ export interface ApplyOptions {
   readonly parseSetting: (name: string, value: unknown) => Pick<SettingChange, "key" | "value">;
   readonly reports: DatabaseReports;
   readonly openLogins: DecryptLogins;
+  readonly cipher: ValueCipher;
 }
 
 /** One change and the job steps that make it. */

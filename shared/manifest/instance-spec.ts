@@ -46,6 +46,7 @@ import { whyNoHttps } from "#shared/scaling-groups/balancer-backends.ts";
 import { storedHealthOf } from "#shared/model/health.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
+import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -159,14 +160,14 @@ interface Context {
   readonly prunes?: boolean;
 }
 
-/** Fills in a description's defaults. Disks and NICs keep the identity that they have in `existing`. */
+/** Fills in a description's defaults, and encrypts its values. Disks and NICs keep the identity that they have in `existing`. */
 export function defineInstance(
-  context: Context,
+  context: Context & { readonly cipher: ValueCipher },
   name: string,
   spec: InstanceSpec,
   existing?: Instance,
 ): DefinedInstance {
-  const { view, path, newUuid } = context;
+  const { view, path, newUuid, cipher } = context;
   if (spec.image === undefined) throw invalid(path, "needs an image");
   const isSameImage = spec.image === existing?.system;
   const { system: image, kind } = isSameImage ? existing : pinImage(view, spec.image);
@@ -188,11 +189,12 @@ export function defineInstance(
       : validateDiskOptions({ kind, diskTemplate, ...format });
   if (diskRule !== null) throw invalid([...path, "disk_template"], diskRule);
   const stored = existing === undefined ? {} : pickFields(describeInstance(view, existing), MASKED_FIELDS);
+  const clear = decryptValues(stored, cipher);
   const { params = {}, ...secrets } = unmask(
     path,
     { ...pickFields(spec, MASKED_FIELDS), ...storedEntrypoint(path, spec.entrypoint) },
-    stored,
-    maskedSpec(stored),
+    clear,
+    maskedSpec(clear),
   );
   const hvparams = parseHvparams(kind, secrets.hvparams ?? {});
   if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
@@ -202,7 +204,7 @@ export function defineInstance(
     { ...spec, ...secrets, volumes },
   );
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
-  requireVariablesFit(view.registry, path, kind, secrets, existing ?? null);
+  requireVariablesFit(view.registry, path, kind, secrets, existing ? clear : null);
   const serving = defineServing(context, { ...spec, ...secrets }, existing);
   const uuid = existing?.uuid ?? newUuid();
   // `invalidFields` has refused the paths of local files.
@@ -221,8 +223,7 @@ export function defineInstance(
     diskTemplate,
     ...format,
     nics: defineNics(context, spec.nics ?? [{}], existing?.nics ?? []),
-    params,
-    ...options,
+    ...encryptValues({ params, ...options }, cipher, stored),
     ...serving,
     ...compact({
       backupIntervalH: storedBackupInterval(spec.backup_interval_h, disks.length > 0),

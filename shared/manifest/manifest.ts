@@ -166,7 +166,7 @@ export function isApplying(job: Job): boolean {
 /** Describes a cluster. `notes` name what an empty cluster needs besides the manifest. */
 export function exportManifest(
   view: ClusterView,
-  options: Pick<ExportContext, "showsSecrets" | "openLogins">,
+  options: Pick<ExportContext, "showsSecrets" | "openLogins" | "cipher">,
 ): { readonly manifest: Values; readonly notes: string[] } {
   const notes: string[] = [];
   const { cluster } = view.registry;

@@ -7,6 +7,7 @@ import type { RunOwner } from "#shared/model/one-off-instances.ts";
 import { metadataOf } from "#shared/registry/level-6/instance-metadata.ts";
 import { creationOrder, defineInstance } from "./instance-spec.ts";
 import { compact } from "./section.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 const OWNER_CHARS_MAX = 200;
 
@@ -18,7 +19,7 @@ export interface OneOffContext {
 
 /**
  * Describes a stopped one-off instance of a workload, and where it may be placed. The workload's own instances keep
- * their disks and volumes, their fixed port and their addresses. Throws `bad_request`.
+ * their disks and volumes, their fixed port and their addresses. Its values stay as they are. Throws `bad_request`.
  */
 export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, owner: RunOwner) {
   const { port: _port, ...params } = workload.params ?? {};
@@ -31,7 +32,11 @@ export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, owne
   };
   const purpose = owner.kind === "release" ? "release" : "run";
   const prefix = owner.name.replaceAll(/[^\w-]/g, "-").slice(0, OWNER_CHARS_MAX);
-  const instance = defineInstance(context, `${prefix}-${purpose}-${context.newUuid().slice(0, 8)}`, spec);
+  const instance = defineInstance(
+    { ...context, cipher: NO_CIPHER },
+    `${prefix}-${purpose}-${context.newUuid().slice(0, 8)}`,
+    spec,
+  );
   const { wish: request, where } = creationOrder(context, instance, spec);
   const { host: likely, ...others } = where;
   return {

@@ -45,6 +45,7 @@ import { defaultVcpus } from "#shared/model/vcpus.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedHealthOf, type HealthMap } from "#shared/model/health.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
+import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
 
 // Converts between a scaling group with its profile and policies, and its description as a scaling group.
 
@@ -131,12 +132,28 @@ export function maskedScalingGroup({
   };
 }
 
-/** Fills in a description's defaults and validates it. Unless the group `reconciles`, policies must express all of it. */
+interface Definition {
+  readonly before: DefinedGroup | null;
+  /** Unless the group is reconciled, policies must express all of its description. */
+  readonly reconciles: boolean;
+}
+
+/** Fills in a description's defaults, validates it, and encrypts its values. */
 export function defineScalingGroup(
   view: ClusterView,
   path: DocumentPath,
   given: ScalingGroupSpec,
-  { before, reconciles }: { readonly before: DefinedGroup | null; readonly reconciles: boolean },
+  { before, reconciles, cipher }: Definition & { readonly cipher: ValueCipher },
+): DefinedGroup {
+  const clear = { before: before && decryptValues(before, cipher), reconciles };
+  return encryptValues(defineInClearText(view, path, given, clear), cipher, before ?? {});
+}
+
+function defineInClearText(
+  view: ClusterView,
+  path: DocumentPath,
+  given: ScalingGroupSpec,
+  { before, reconciles }: Definition,
 ): DefinedGroup {
   const { entrypoint, ...plain } = given;
   const stated = { ...plain, ...storedEntrypoint(path, entrypoint) };

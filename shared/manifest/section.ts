@@ -11,6 +11,7 @@ import type { Steps } from "#shared/lib/time-slicing.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import { invalid, type Draft } from "./draft.ts";
+import type { ValueCipher } from "#shared/model/workload-values.ts";
 
 export type Values = Readonly<Record<string, unknown>>;
 
@@ -18,6 +19,7 @@ export interface ExportContext {
   readonly view: ClusterView;
   readonly showsSecrets: boolean;
   readonly openLogins: DecryptLogins;
+  readonly cipher: ValueCipher;
   readonly notes: string[];
 }
 

@@ -9,6 +9,7 @@ import { checkFreeFormSize } from "#shared/registry/reducers/profile-and-policy.
 import type { RegistryState } from "#shared/registry/state.ts";
 import { invalid } from "./draft.ts";
 import { isSame, type Values } from "./section.ts";
+import { withoutEncrypted } from "#shared/model/workload-values.ts";
 
 type Workload = Readonly<Pick<InstanceSpec, "env" | "files">>;
 
@@ -27,7 +28,7 @@ export function requireVariablesFit(
   if (before !== null && isSame(env, environmentOf(before))) return;
   const rule =
     (INSTANCE_KINDS[kind].isVm ? whyUnfitForVm(Object.keys(env)) : null) ??
-    whyTooLarge(smallestValuesOf(registry, env), []);
+    whyTooLarge(smallestValuesOf(registry, withoutEncrypted({ env }).env), []);
   if (rule !== null) throw invalid([...path, "env"], rule);
 }
 

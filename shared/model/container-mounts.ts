@@ -4,6 +4,7 @@ import { isRecord } from "#shared/lib/json.ts";
 import { FILES_CHARS_MAX } from "#shared/lib/limits.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
 import { SecretName, type Environment } from "./instance-environment.ts";
+import { EncryptedText, withoutEncrypted } from "#shared/model/workload-values.ts";
 
 // The volumes and files that are mounted into a container.
 
@@ -32,7 +33,7 @@ export const FILE_CONTENTS = [
 ] as const;
 
 export const ContainerFiles = byMountPath(
-  Type.Union([...FILE_CONTENTS]),
+  Type.Union([...FILE_CONTENTS, Type.Object({ base64: EncryptedText }, closed)]),
   FILES_MAX,
   "A container's read-only files, by path.",
 );
@@ -76,7 +77,7 @@ export function whyInvalidFiles(
     const hidden = [...volumes, ...paths.filter((one) => one !== path)].find((one) => isWithin(one, path));
     if (hidden !== undefined) return `${path} is a file, so nothing can be mounted at ${hidden}`;
   }
-  return JSON.stringify(files).length > FILES_CHARS_MAX
+  return JSON.stringify(withoutEncrypted({ files }).files).length > FILES_CHARS_MAX
     ? `must be at most ${FILES_CHARS_MAX / 1024} KiB together; put larger files into the image`
     : null;
 }

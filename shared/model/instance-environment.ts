@@ -1,7 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { findCredentials } from "#shared/lib/find-credentials.ts";
-import { MASK, isSecret, maskedText } from "#shared/lib/mask-secrets.ts";
+import { EncryptedText } from "./workload-values.ts";
 
 export const SECRET_BYTES_MAX = 32 * 1024;
 /** Limit on the resolved values of one instance together. They must fit into one request to the root helper. */
@@ -45,12 +44,12 @@ export const VARIABLE_REFERENCES = [...SECRET_REFERENCES, ...LATER_REFERENCES] a
 
 /** Builds the schema of an instance's variables, so that the registry can gate the later references by rules level. */
 export const environmentWith = (...later: typeof LATER_REFERENCES) =>
-  Type.Record(VariableName, Type.Union([VariableText, ...SECRET_REFERENCES, ...later]), {
+  Type.Record(VariableName, Type.Union([VariableText, EncryptedText, ...SECRET_REFERENCES, ...later]), {
     ...closed,
     maxProperties: ENVIRONMENT_VARIABLES_MAX,
   });
 
-/** An instance's environment variables. Its host resolves the references at each start, so no record holds a secret. */
+/** An instance's environment variables. Its host decrypts the texts and resolves the references at each start. */
 export const Environment = environmentWith(...LATER_REFERENCES);
 export type Environment = Static<typeof Environment>;
 
@@ -97,21 +96,4 @@ export function addressesIn(environment: Environment = {}): readonly string[] {
  */
 export function hasUnprefixedVariables(environment: Environment = {}): boolean {
   return Object.keys(environment).some((name) => !name.startsWith("OSP_"));
-}
-
-/** Returns the passwords within literal values. A flag or a small number is none, whatever its name. */
-export function literalSecretsIn(environment: Environment): readonly string[] {
-  return Object.entries(environment).flatMap(([name, value]) => {
-    if (typeof value !== "string" || /^(?:true|false|\d{1,5})$/i.test(value)) return [];
-    return isSecret(name) ? value : findCredentials(value).map(([from, to]) => value.slice(from, to));
-  });
-}
-
-/** Masks the literal values that look like secrets. References reveal nothing. */
-export function maskedEnvironment<E extends Readonly<Record<string, unknown>>>(environment: E): E {
-  const masked = Object.entries(environment).map(([name, value]) => {
-    if (typeof value !== "string") return [name, value];
-    return [name, isSecret(name) ? MASK : maskedText(value)];
-  });
-  return Object.fromEntries(masked) as E;
 }

@@ -2,7 +2,7 @@ import { maskedArguments, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { maskedFiles, whyInvalidFiles } from "./container-mounts.ts";
 import { whyNoBackups } from "./instance-backups.ts";
-import { maskedEnvironment } from "./instance-environment.ts";
+import { maskedValues } from "./workload-values.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
 import { whyInvalidVcpus } from "./vcpus.ts";
 import { argumentsOf, healthMapOf, maskedHealth, whyInvalidHealth, type Health } from "./health.ts";
@@ -113,6 +113,12 @@ function whyNoHealth(subject: Subject, health: Health, spec: Related): string | 
     : whyNoCommand(subject, argumentsOf(command));
 }
 
+const maskedEnvironment = <E extends object>(env: E): E => maskedValues({ env }).env;
+
+/** Of the parameters that muster itself reads, only what looks like a secret is masked. */
+export const maskedParams = <P extends Readonly<Record<string, unknown>>>(params: P): P =>
+  withoutSecrets(maskedValues({ params }).params) as P;
+
 const COMMAND = {
   secret: maskedArguments,
   exported: "files",
@@ -166,7 +172,7 @@ export const FIELD_TRAITS = {
     inGroup: true,
     rule: () => ENV_FILE_IS_LOCAL,
   },
-  params: { change: "restarts", secret: withoutSecrets, exported: "files", inGroup: true },
+  params: { change: "restarts", secret: maskedParams, exported: "files", inGroup: true },
   hvparams: {
     change: "restarts",
     secret: false,

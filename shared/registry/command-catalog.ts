@@ -36,6 +36,7 @@ import { userRules } from "#shared/registry/reducers/user.ts";
 import { zoneRules } from "#shared/registry/reducers/zone.ts";
 import { settingRules } from "#shared/registry/reducers/setting.ts";
 import { imageRules } from "#shared/registry/reducers/image.ts";
+import { valueEncryptionRules } from "#shared/registry/reducers/value-encryption.ts";
 import { secretRules } from "#shared/registry/reducers/secret.ts";
 import { siteCertificateRules } from "#shared/registry/reducers/site-certificate.ts";
 import { shardingRules } from "#shared/registry/reducers/sharding.ts";
@@ -98,6 +99,7 @@ export const RULES = {
   ...settingRules,
   ...imageRules,
   ...secretRules,
+  ...valueEncryptionRules,
   ...siteCertificateRules,
   ...levelRules,
 };

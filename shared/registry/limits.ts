@@ -81,7 +81,7 @@ export const FREE_FORM_CHARS_MAX = 32 * 1024;
  * double it.
  */
 export const PROFILE_TEXT_CHARS_MAX = 64 * 1024;
-export const PROFILE_SPEC_CHARS_MAX = 160 * 1024;
+export const PROFILE_SPEC_CHARS_MAX = 216 * 1024;
 /** Maximum timeout of a scaling group action, and maximum wait for a node. */
 export const GROUP_TIMEOUT_S_MAX = 7 * 86_400;
 

@@ -23,7 +23,7 @@ const NONE: readonly Command[] = [];
  * their own protocols (joins, level raises, changes of primary or of an instance's host).
  */
 const FORBIDDEN_IN_JOBS =
-  /^(?:acme|audit|authority|job|level|user|token|node|login_key|login_token|logins|master|secret|run)\.|^(?:task\.advance|cluster\.create|database\.change|member\.add|replicaset\.reserve_uid|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
+  /^(?:acme|audit|authority|job|level|user|token|node|login_key|login_token|logins|master|secret|run|values)\.|^(?:task\.advance|cluster\.create|database\.change|member\.add|replicaset\.reserve_uid|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
 
 export function mayBeInJob(type: string): boolean {
   return type === "user.declare" || type === "run.release" || !FORBIDDEN_IN_JOBS.test(type);

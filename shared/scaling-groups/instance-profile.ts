@@ -15,8 +15,9 @@ import {
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Fields, Values } from "./spec-property-resolver.ts";
 import { isRecord } from "#shared/lib/json.ts";
-import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { maskedFiles } from "#shared/model/container-mounts.ts";
+import { mapProfileValues } from "#shared/model/workload-values.ts";
 
 // The properties of a `muster.instance` profile besides its image, sizes, parameters and variables.
 
@@ -73,9 +74,9 @@ export function validateProfileOptions(properties: Values): string | null {
   return error === undefined ? null : `The value of '${error.instancePath.slice(1)}' ${error.message}.`;
 }
 
-/** Masks the secrets in a profile's spec, and the contents of its files. */
+/** Masks the secrets in a profile's spec, its values, and the contents of its files. */
 export function maskedProfileSpec(spec: Values): Values {
-  const masked = withoutSecrets(spec);
+  const masked = withoutSecrets(mapProfileValues(spec, () => MASK));
   const [{ properties }, { properties: others }] = [spec, masked];
   return isRecord(properties) && isRecord(properties["files"]) && isRecord(others)
     ? { ...masked, properties: { ...others, files: maskedFiles(properties["files"]) } }

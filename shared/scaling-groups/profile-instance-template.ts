@@ -26,6 +26,7 @@ import {
 } from "./instance-profile.ts";
 import { vcpusFor, whyInvalidVcpus } from "#shared/model/vcpus.ts";
 import { nodeIdOf } from "#shared/registry/queries/instance-owners.ts";
+import { withoutEncrypted } from "#shared/model/workload-values.ts";
 
 /** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
@@ -121,7 +122,7 @@ export function validateProfile({ name }: Pick<ProfileType, "name">, properties:
     return "Each entry of 'env' must be a variable name with a string, a secret, a secret_file, a database or an address.";
   const settings = PROFILE_PARSERS.get(name)?.(properties);
   if (settings === undefined || typeof settings === "string") return null;
-  return validateParams(settings.params) ?? validateProfileOptions(settings.options ?? {});
+  return validateParams(withoutEncrypted(settings).params) ?? validateProfileOptions(settings.options ?? {});
 }
 
 function validateParams(params: Readonly<Record<string, string>>): string | null {

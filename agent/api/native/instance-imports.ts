@@ -45,7 +45,7 @@ export const instanceImportRoutes = defineRoutes("Instances", (route, { queries,
       const { found } = source;
       const placement = host !== undefined && { host: requireInstanceHost(queries, host).name };
       const spec = { ...specOfExport(found), ...placement, state };
-      const context = { view: queries, path: [], newUuid: () => randomUUID() };
+      const context = { view: queries, path: [], newUuid: () => randomUUID(), cipher: queries.logins.cipher };
       // The disks were made for this kind of instance, whatever the image's name means now.
       const instance = { ...defineInstance(context, name, spec), kind: found.kind };
       const shown = {

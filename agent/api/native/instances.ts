@@ -25,7 +25,7 @@ import { beforeReleaseSteps } from "#shared/manifest/before-release.ts";
 import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
 import { jobOfStages, requireJobFits } from "#shared/jobs/job-size.ts";
-import { maskedEnvironment } from "#shared/model/instance-environment.ts";
+import { pickFields } from "#shared/lib/pick-fields.ts";
 import { instanceNamed, resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -51,6 +51,7 @@ import { requireCertificate } from "./https-certificates.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { reachOf } from "#agent/api/http/caller-reach.ts";
+import { maskedValues, shownValues } from "#shared/model/workload-values.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -86,7 +87,8 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
         spec[field] &&= requireInstanceHost(queries, spec[field]).name;
       requireReferences(queries, [], spec);
       requireAddressTargets(queries, [], spec);
-      const context = { view: queries, path: [], newUuid: () => randomUUID() };
+      await queries.logins.awaitKey();
+      const context = { view: queries, path: [], newUuid: () => randomUUID(), cipher: queries.logins.cipher };
       const instance = defineInstance(context, name, spec);
       if (instance.https !== undefined) requireFreeSite(deps, instance.uuid, instance.https);
       const order = creationOrder(context, instance, spec);
@@ -104,8 +106,12 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       );
       const params = { instance_name: name, os_type: spec.image };
       const owner = { kind: "instance", id: instance.uuid, name } as const;
+      const workload = {
+        ...spec,
+        ...pickFields(describeInstance(queries, instance), ["env", "files", "params"]),
+      };
       const creation = jobOfStages({ name: "OP_INSTANCE_CREATE", params }, [
-        { text: `run before_release of ${name}`, steps: beforeReleaseSteps(context, owner, spec) },
+        { text: `run before_release of ${name}`, steps: beforeReleaseSteps(context, owner, workload) },
         { text: `create instance ${name}`, steps },
         ...healthWaitStages(queries, instance.health && instance.wanted === "up" ? [instance] : []),
       ]);
@@ -123,7 +129,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
       const instance = instanceOfPath(queries, request);
       // The template follows from the instance, or from its first volume.
       const { disk_template: _kept, ...described } = describeInstance(queries, instance);
-      const spec = { ...described, ...request.body };
+      const spec = { ...maskedValues(described), ...request.body };
       return applyManifest(deps, request, { manifest: { instances: { [instance.name]: spec } } });
     });
 });
@@ -225,6 +231,7 @@ function toSummary(
 function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): InstanceDetail {
   const view = instanceView(queries, instance);
   const { disks, nics, replica, env = {}, tags } = instance;
+  const { cipher } = queries.logins;
   const { end } = view.report ?? {};
   return {
     ...toSummary(queries, view, scalingGroupNames(queries)),
@@ -238,8 +245,8 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
         }
       : null,
     nics: nics.map(({ mac, ip }) => ({ mac, ip })),
-    env: showsSecrets ? env : maskedEnvironment(env),
-    params: visibleParamsOf(instance, showsSecrets),
+    env: (showsSecrets ? shownValues({ env }, cipher) : maskedValues({ env })).env,
+    params: visibleParamsOf(instance, showsSecrets ? cipher : null),
     hvparams: visibleHvparamsOf(instance, showsSecrets),
     cpu_model: INSTANCE_KINDS[instance.kind].isVm ? parametersOf(hvparamsInEffect(instance)).cpu_type : null,
     backup_interval_h: backupIntervalOf(instance) || null,

@@ -9,7 +9,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
 import { failedInstancesOf } from "#shared/jobs/failed-instances.ts";
 import { jobTitle, operationTitle } from "#shared/jobs/job-titles.ts";
-import { maskedOperation } from "#shared/jobs/mask-and-truncate-params.ts";
+import { maskedOperation } from "#shared/registry/queries/masked-operations.ts";
 import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";
 import type { Job as JobRecord, JobOp } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";

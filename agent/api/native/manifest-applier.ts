@@ -80,6 +80,7 @@ export async function applyManifest(
 async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Draft> {
   const { registry, queries, clock, settings } = deps;
   await awaitCurrentRegistry(deps);
+  await queries.logins.awaitKey();
   const checked = checkDocument(Manifest, input.manifest);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
   const replicas = checked.value.databases ? allDatabases(registry.state).flatMap((one) => one.replicas) : [];
@@ -98,6 +99,7 @@ async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Dra
     parseSetting: (name, value) => settings.parse(name, value),
     reports,
     openLogins: queries.logins.open,
+    cipher: queries.logins.cipher,
   });
   const draft = await runTimeSliced(steps, clock);
   requireJobFits(applyJobSpec(draft));

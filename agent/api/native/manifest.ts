@@ -13,7 +13,8 @@ export const manifestRoutes = defineRoutes("Manifest", (route, deps, app) => {
       await awaitCurrentRegistry(deps);
       const { with_secrets: showsSecrets = false } = request.query;
       if (showsSecrets) app.accessAudit.secretRead(request);
-      return exportManifest(deps.queries, { showsSecrets, openLogins: deps.queries.logins.open });
+      const { open: openLogins, cipher } = deps.queries.logins;
+      return exportManifest(deps.queries, { showsSecrets, openLogins, cipher });
     });
 
   route("GET /manifest/schema", orDeployer(READ))

@@ -58,6 +58,7 @@ import { shortened } from "#shared/manifest/group-shorthand.ts";
 import { rolloutProgressOf } from "#shared/scaling-groups/rollout-progress.ts";
 import { submitJob } from "./submit-job.ts";
 import { reachOf } from "#agent/api/http/caller-reach.ts";
+import { maskedValues } from "#shared/model/workload-values.ts";
 
 const READ_GROUPS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -122,9 +123,11 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { name, ...spec } = request.body;
+      const { awaitKey, cipher } = queries.logins;
+      await awaitKey();
       if (queries.registry.scalingGroups.values().some((one) => one.name === name))
         throw new AppError("elastic_refused", { reason: `scaling group ${name} already exists` });
-      const group = defineScalingGroup(queries, [], spec, { before: null, reconciles: true });
+      const group = defineScalingGroup(queries, [], spec, { before: null, reconciles: true, cipher });
       requireReferences(queries, [], group);
       requireAddressTargets(queries, [], group);
       if (group.https !== undefined) requireCertificate(deps, [], group.https);
@@ -145,7 +148,7 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
     .about(`A change of the instances' image, size or variables replaces them in batches. ${JOB_NOTE}`)
     .handle((request) => {
       const group = requireGroup(queries, request);
-      const spec = patchedScalingGroup(describeScalingGroup(queries, group), request.body);
+      const spec = patchedScalingGroup(maskedValues(describeScalingGroup(queries, group)), request.body);
       const manifest = { scaling_groups: { [group.name]: spec } };
       return applyManifest(deps, request, { manifest, isIndependent: isReconciled(group) });
     });

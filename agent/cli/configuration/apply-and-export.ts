@@ -27,6 +27,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { withFileContents } from "./local-files.ts";
 import type { MergedManifest } from "./manifest-merge.ts";
+import { describeHiddenChange } from "#shared/contract/release-words.ts";
 
 /** Planning thousands of objects yields to the agent's other work. */
 const PLAN_TIMEOUT_MS = 300_000;
@@ -171,11 +172,11 @@ function formatChange({ action, kind, name, fields }: ManifestChange): readonly 
     const text = typeof value === "string" && value !== "" ? value : JSON.stringify(value);
     return text.length > VALUE_CHARS_MAX ? `${text.slice(0, VALUE_CHARS_MAX)}…` : text;
   };
+  const describe = ({ field, from, to }: (typeof fields)[number]): string =>
+    `${field}: ${from === null ? "" : `${show(from)} -> `}${show(to)}`;
   return [
     `${SIGNS[action]} ${kind} ${name}`.trimEnd(),
-    ...fields.map(
-      ({ field, from, to }) => `    ${field}: ${from === null ? "" : `${show(from)} -> `}${show(to)}`,
-    ),
+    ...fields.map((one) => `    ${describeHiddenChange(one) ?? describe(one)}`),
   ];
 }
 

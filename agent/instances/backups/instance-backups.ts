@@ -47,6 +47,7 @@ import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapsho
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { settingsForBackup, specForBackup } from "#shared/manifest/saved-specs.ts";
 import { nodeIdOf } from "#shared/registry/queries/instance-owners.ts";
+import { decryptValues } from "#shared/model/workload-values.ts";
 
 /** The schedule takes one backup at a time, so a requested snapshot need not wait for it. */
 const CONCURRENT_BACKUPS_MAX = 2;
@@ -275,7 +276,9 @@ export class InstanceBackups implements AsyncDisposable {
     const { path: directory } = staging;
     const staged = await whileSpaceLasts(home, signal, async (guarded) => {
       const options = { signal: guarded, appendLog, addNote, onProgress: progressLogger(clock, appendLog) };
-      const { files, ...contents } = await this.#capture(subject, directory, options, whileUndisturbed);
+      // An encrypted backup must not depend on the login keys, and any other must not reveal the values.
+      const saved = keys === null ? subject : decryptValues(subject, this.#deps.cipher);
+      const { files, ...contents } = await this.#capture(saved, directory, options, whileUndisturbed);
       const plain: NewBackup<InstanceBackup> = { directory, files, manifest: { ...origin, ...contents } };
       return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, guarded);
     });

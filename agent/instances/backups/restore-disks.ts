@@ -28,6 +28,7 @@ import { diskFileOf, INSTANCE_BACKUPS, makeStaging, SETTINGS_FILE, whileSpaceLas
 import { unpackArchives } from "./volume-archives.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import type { ValueCipher } from "#shared/model/workload-values.ts";
 
 const RestoreParams = Type.Object({
   uuid: PlainUuid,
@@ -42,6 +43,7 @@ const RestoreParams = Type.Object({
 
 export interface RestoreDeps extends ReplacementDeps {
   readonly registry: Pick<Registry, "state" | "submit">;
+  readonly cipher: ValueCipher;
   /** Returns the user that a program with this image runs as, if its host's settings name one. */
   readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
@@ -69,7 +71,7 @@ export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: Ho
       unpack(backup, { ...target, into }, { ...task, signal }),
     ),
   );
-  if (isNew) await applySavedSettings(deps.registry, uuid, saved, task);
+  if (isNew) await applySavedSettings(deps, uuid, saved, task);
 }
 
 interface Target {

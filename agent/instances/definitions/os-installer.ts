@@ -20,6 +20,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { OsVariant } from "./os-variants.ts";
 import { runScripts } from "./install-scripts.ts";
+import { requireValues, type ValueCipher } from "#shared/model/workload-values.ts";
 
 /** Delay before a failed installation is retried automatically. Each attempt may download a whole OS. */
 const RETRY_DELAY_MS = 600_000;
@@ -35,6 +36,7 @@ interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly clock: Clock;
   readonly self: MemberId;
+  readonly cipher: ValueCipher;
 }
 
 interface Options {
@@ -73,11 +75,12 @@ export class OsInstaller {
     }: Pick<InstancePaths, "disks"> & { readonly exposeDataDisks: (signal: AbortSignal) => Promise<void> },
     signal: AbortSignal,
   ): Promise<void> {
-    const { registry, clock } = this.#deps;
-    const { uuid, name, system: image, installed, started, params } = instance;
+    const { registry, clock, cipher } = this.#deps;
+    const { uuid, name, system: image, installed, started } = instance;
     if (instance.kind !== "vm" || !this.#options.variants.has(image)) return;
     for (const known of this.#attempts.keys())
       if (!registry.state.instances.has(known)) this.#attempts.delete(known);
+    const { params } = requireValues({ params: paramsOf(registry.state, instance) }, cipher);
     const spec = JSON.stringify([name, image, installed, started, params, instance.disks]);
     const previous = this.#attempts.get(uuid);
     if (previous?.spec === spec && previous.failed && clock.monotonicMs() < previous.failed.untilMs)
@@ -91,7 +94,7 @@ export class OsInstaller {
     };
     try {
       const request = {
-        ...this.#verifyRequestFor(image, paramsOf(registry.state, instance)),
+        ...this.#verifyRequestFor(image, params),
         facts: this.#factsOf(instance),
         disks: disks.map(({ path, size }) => ({ path, size })),
       };
@@ -130,7 +133,7 @@ export class OsInstaller {
 
   /** Rejects if the OS definition does not accept these parameters. */
   async verify({ params: taskParams, signal, appendLog }: HostTask): Promise<null> {
-    const { system: image, params } = Value.Parse(VerifyParams, taskParams);
+    const { system: image, params } = requireValues(Value.Parse(VerifyParams, taskParams), this.#deps.cipher);
     const lines: string[] = [];
     const logLine = (line: string): void => {
       if (lines.push(line) > JOB_REPORT_LINES_MAX) lines.shift();

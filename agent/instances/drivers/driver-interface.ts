@@ -79,6 +79,8 @@ interface Program {
 /** What an instance gets from the registry's secrets and images at its start. */
 export interface Provisions extends Partial<Listening> {
   readonly environment: Readonly<Record<string, string>>;
+  /** The instance's parameters in clear text. */
+  readonly params: Instance["params"];
   /** File contents in base64, by the variable that gets the file's path. */
   readonly secretFiles: Readonly<Record<string, string>>;
   /** The contents of a container's files in base64, by path. */
@@ -97,7 +99,7 @@ export interface Provisions extends Partial<Listening> {
 
 export type Provide = (instance: Instance, signal: AbortSignal) => Promise<Provisions>;
 
-export interface LaunchSpec extends DesiredInstance, InstancePaths, Partial<Provisions> {
+export interface LaunchSpec extends DesiredInstance, InstancePaths, Partial<Omit<Provisions, "params">> {
   /** The program to launch. Defaults to the one configured for the instance's image. */
   readonly program?: Program;
   /**

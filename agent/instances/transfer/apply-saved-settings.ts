@@ -4,17 +4,22 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { SavedSettings } from "#shared/contract/saved-settings.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreSettings } from "#shared/manifest/saved-specs.ts";
+import { mapValues, reencrypted, type ValueCipher } from "#shared/model/workload-values.ts";
 
 const SUBMIT_TIMEOUT_MS = 10_000;
 
 /** Gives a new instance the settings that have arrived with the disks of an export or a backup. */
 export async function applySavedSettings(
-  registry: Pick<Registry, "state" | "submit">,
+  {
+    registry,
+    cipher,
+  }: { readonly registry: Pick<Registry, "state" | "submit">; readonly cipher: ValueCipher },
   uuid: string,
   saved: SavedSettings,
   { appendLog }: Pick<HostTask, "appendLog">,
 ): Promise<void> {
-  const { commands, log } = restoreSettings(registry.state, requireInstance(registry, uuid), saved);
+  const settings = mapValues(saved, (value) => reencrypted(value, cipher));
+  const { commands, log } = restoreSettings(registry.state, requireInstance(registry, uuid), settings);
   for (const command of commands) {
     const { result } = await registry.submit(command, { by: "agent", timeoutMs: SUBMIT_TIMEOUT_MS });
     if (!result.ok) throw AppError.of(result.refusal);

@@ -35,6 +35,7 @@ import { renameDisks } from "#agent/instances/storage/received-disks.ts";
 import { applySavedSettings } from "./apply-saved-settings.ts";
 import type { DiskTransfers } from "./disk-transfers.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { requireValues, type ValueCipher } from "#shared/model/workload-values.ts";
 
 const MANIFEST = "instance.json";
 
@@ -63,6 +64,7 @@ const ImportParams = Type.Object({
 
 interface Deps extends ReplacementDeps {
   readonly registry: Pick<Registry, "state" | "submit">;
+  readonly cipher: ValueCipher;
   readonly transfers: Pick<DiskTransfers, "download">;
   readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
@@ -135,7 +137,7 @@ export class Exports {
       throw error;
     }
     const cluster = this.#deps.registry.state.cluster?.id;
-    const manifest = `${JSON.stringify({ ...manifestOf(instance), cluster }, null, 2)}\n`;
+    const manifest = `${JSON.stringify({ ...manifestOf(requireValues(instance, this.#deps.cipher)), cluster }, null, 2)}\n`;
     await writeFileAtomic(join(unfinished, MANIFEST), manifest, 0o600);
     // The previous export is deleted only once the new one is in place.
     const previous = `${unfinished}.previous`;
@@ -195,7 +197,7 @@ export class Exports {
     );
     if (inPlace) return null;
     const { files: _disks, containerFiles = {}, settings, ...saved } = manifest;
-    await applySavedSettings(registry, uuid, { ...saved, files: containerFiles }, { appendLog });
+    await applySavedSettings(this.#deps, uuid, { ...saved, files: containerFiles }, { appendLog });
     if (saved.env === undefined) appendLog("The export does not record environment variables: check them.");
     for (const line of importDifferences(settings, requireInstance(registry, uuid))) appendLog(line);
     return null;

@@ -46,6 +46,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
+import { shownValues } from "#shared/model/workload-values.ts";
 
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
   instancesByName(state).filter((one) => isStandalone(one) && !one.deleting);
@@ -61,7 +62,7 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   const { image } = spec;
   if (image !== undefined && image !== existing?.system && resolveImage(view, image) === null)
     throw invalid([...path, "image"], `the image ${image} does not exist; see \`muster images\``);
-  const context = { view, path, newUuid: options.newUuid, prunes: options.prunes };
+  const context = { view, path, newUuid: options.newUuid, prunes: options.prunes, cipher: options.cipher };
   const desired = defineInstance(context, name, spec, existing);
   const after = describeInstance(view, desired);
   for (const field of ["disks", "volumes"] as const)
@@ -172,7 +173,7 @@ function startAfterFailure({ uuid }: Instance): StepSpec {
 
 export const instancesSection: Section = {
   key: "instances",
-  export: ({ view, showsSecrets }) =>
+  export: ({ view, showsSecrets, cipher }) =>
     sortedMap(
       standaloneInstances(view.registry).map((instance) => {
         const described = {
@@ -182,7 +183,7 @@ export const instancesSection: Section = {
         return [
           instance.name,
           compact(
-            showsSecrets ? described : maskedSpec(described),
+            showsSecrets ? shownValues(described, cipher) : maskedSpec(described),
             instanceDefaults(view, described, instance.kind),
           ),
         ];

@@ -20,7 +20,7 @@ import { shortened } from "#shared/manifest/group-shorthand.ts";
 import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
 import { definitionSteps } from "#shared/manifest/reconciled-group-steps.ts";
 import { ScriptedGroupPlan } from "#shared/manifest/scripted-group-steps.ts";
-import { isReconcilable, ownedId, unusedSpecsOf } from "#shared/registry/queries/reconciled-groups.ts";
+import { isMadeFor, isReconcilable, unusedSpecsOf } from "#shared/registry/queries/reconciled-groups.ts";
 import { defineVolumes, parseVolumes } from "#shared/manifest/instance-spec.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
@@ -28,6 +28,7 @@ import { allocationRequestOf } from "#shared/scaling-groups/template-allocation-
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import { isOwnPath } from "#shared/manifest/deployer-manifest.ts";
+import { shownValues } from "#shared/model/workload-values.ts";
 
 const KIND = "scaling group";
 
@@ -53,7 +54,7 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
     view,
     path,
     { ...spec, ...compact({ volumes }) },
-    { before, reconciles },
+    { before, reconciles, cipher: options.cipher },
   );
   // An unfinished update of another's group is no change that a deployer asks for.
   const isForeign = options.deployer && !isOwnPath(state, options.deployer, path);
@@ -122,7 +123,7 @@ function countOutdated(
     if (desiredState !== undefined && node.work === "delete") return false;
     const profile = state.profiles.get(node.profile);
     if (profile?.id === current) return isUnproven && node.status !== "active";
-    return profile !== undefined && profile.id === ownedId(id, profile);
+    return profile !== undefined && isMadeFor(id, profile);
   }).length;
 }
 
@@ -137,7 +138,7 @@ function removeUnusedSpecs(draft: Draft, cluster: string): void {
 
 export const scalingGroupsSection: Section = {
   key: "scaling_groups",
-  export({ view, showsSecrets, notes }) {
+  export({ view, showsSecrets, cipher, notes }) {
     const { registry } = view;
     const all = [...clustersByName(registry)];
     const repeated = all.flatMap(([name, clusters]) => (clusters.length > 1 ? [name] : []));
@@ -149,7 +150,7 @@ export const scalingGroupsSection: Section = {
       if (cluster === undefined || other !== undefined) return [];
       const group = shortened(describeScalingGroup(view, cluster));
       const image = group.image && shortImageName(view, group.image);
-      const shown = { ...(showsSecrets ? group : maskedScalingGroup(group)), image };
+      const shown = { ...(showsSecrets ? shownValues(group, cipher) : maskedScalingGroup(group)), image };
       return [[name, compact(shown, SCALING_GROUP_DEFAULTS)] as const];
     });
     return sortedMap(entries);

@@ -14,6 +14,7 @@ import { TASK_TIMEOUT_S_DEFAULT, TIME_ZONE_DEFAULT } from "#shared/model/tasks.t
 import { allTasks, taskNamed } from "#shared/registry/queries/tasks.ts";
 import { optionsOf } from "#shared/registry/records/instance.ts";
 import type { Task, TaskTemplate } from "#shared/registry/records/task.ts";
+import { decryptValues, encryptValues, shownValues } from "#shared/model/workload-values.ts";
 
 const KIND = "task";
 const DEFAULTS = { vcpus: 0, time_zone: TIME_ZONE_DEFAULT, timeout_s: TASK_TIMEOUT_S_DEFAULT };
@@ -34,7 +35,8 @@ function describeTask({ template, schedule, timeZone, timeoutS }: Definition) {
 function defineTask(draft: Draft, path: DocumentPath, name: string, given: TaskSpec): Definition {
   const { view, options } = draft;
   const stored = taskNamed(view.registry, name)?.template;
-  const spec = unmask(path, pickFields(given, TASK_TEMPLATE_FIELDS), stored, stored && maskedSpec(stored));
+  const clear = stored && decryptValues(stored, options.cipher);
+  const spec = unmask(path, pickFields(given, TASK_TEMPLATE_FIELDS), clear, clear && maskedSpec(clear));
   const owner = { kind: "task", id: "", name } as const;
   const { wish: run } = oneOffOrder({ view, path, newUuid: options.newUuid }, spec, owner);
   if (INSTANCE_KINDS[run.kind].isVm) throw invalid([...path, "image"], "must be a program or a container");
@@ -58,7 +60,7 @@ function defineTask(draft: Draft, path: DocumentPath, name: string, given: TaskS
     time_zone: whyInvalidTimeZone(timeZone),
   };
   for (const [field, rule] of Object.entries(rules)) if (rule !== null) throw invalid([...path, field], rule);
-  return { template, schedule, timeZone, timeoutS };
+  return { template: encryptValues(template, options.cipher, stored), schedule, timeZone, timeoutS };
 }
 
 function planTask(draft: Draft, name: string, spec: TaskSpec): void {
@@ -77,10 +79,13 @@ function planTask(draft: Draft, name: string, spec: TaskSpec): void {
 export const tasksSection: Section = {
   key: "tasks",
   followsRollouts: true,
-  export({ view, showsSecrets }) {
+  export({ view, showsSecrets, cipher }) {
     const entries = allTasks(view.registry).map((task) => {
       const described = { ...describeTask(task), image: shortImageName(view, task.template.image) };
-      return [task.name, compact(showsSecrets ? described : maskedSpec(described), DEFAULTS)] as const;
+      return [
+        task.name,
+        compact(showsSecrets ? shownValues(described, cipher) : maskedSpec(described), DEFAULTS),
+      ] as const;
     });
     return Object.fromEntries(entries);
   },

@@ -4,6 +4,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { rewriteClusterMarkers } from "./cluster-markers.ts";
 import { rewriteInstanceMetadata } from "./rewrite-instance-metadata.ts";
 import { rewriteJobFilters } from "./rewrite-job-filters.ts";
+import { rewriteJobParameters } from "./rewrite-job-parameters.ts";
 import { rewriteReplicaSets } from "./rewrite-replica-sets.ts";
 import { rewriteScalingGroups } from "./rewrite-scaling-groups.ts";
 
@@ -20,6 +21,7 @@ export function raiseToLevel7(state: RegistryState, entry: EntryContext): Touche
     ...rewriteScalingGroups(state),
     ...rewriteReplicaSets(state),
     ...rewriteJobFilters(state),
+    ...rewriteJobParameters(state, entry),
     ...rewriteClusterMarkers(state, entry),
   ];
   state.level = 7;

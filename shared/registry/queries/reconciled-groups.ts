@@ -69,6 +69,11 @@ export function ownedId(cluster: string, { name, spec }: Pick<Profile, "name" | 
   return deterministicId("spec", canonicalJson([cluster, name, spec]), 0);
 }
 
+/** Whether a profile or policy was made for a group. */
+export function isMadeFor(group: string, one: Pick<Profile, "id" | "name" | "spec" | "owner">): boolean {
+  return one.owner === undefined ? one.id === ownedId(group, one) : one.owner === group;
+}
+
 const nodesByProfile = defineIndex(({ profile }: GroupNode) => [profile]);
 const clustersBySpec = defineIndex(({ profile, desiredState, policies }: ScalingGroup) => [
   profile,
@@ -81,15 +86,29 @@ export function unusedSpecsOf(state: Readonly<RegistryState>, group: string) {
   const isUsed = (id: string): boolean =>
     clustersBySpec(state.scalingGroups).has(id) || nodesByProfile(state.groupNodes).has(id);
   const unused = (all: RegistryState["policies"]) =>
-    [...all.values()]
-      .flatMap((one) => (!isUsed(one.id) && one.id === ownedId(group, one) ? one.id : []))
-      .toSorted();
+    [...all.values()].flatMap((one) => (!isUsed(one.id) && isMadeFor(group, one) ? one.id : [])).toSorted();
   return { profiles: unused(state.profiles), policies: unused(state.policies) };
 }
 
 export function ownsProfile({ profiles }: Pick<RegistryState, "profiles">, cluster: ScalingGroup): boolean {
   const profile = profiles.get(cluster.profile);
-  return profile !== undefined && profile.id === ownedId(cluster.id, profile);
+  return profile !== undefined && isMadeFor(cluster.id, profile);
+}
+
+/** Returns the scaling group that a profile was made for, if it is one of those that use it. */
+export function ownerOfProfile(state: Readonly<RegistryState>, id: string): string | undefined {
+  const profile = state.profiles.get(id);
+  const users = new Set([
+    ...clustersBySpec(state.scalingGroups)
+      .get(id)
+      .values()
+      .map((group) => group.id),
+    ...nodesByProfile(state.groupNodes)
+      .get(id)
+      .values()
+      .map((node) => node.cluster ?? ""),
+  ]);
+  return profile && users.values().find((group) => isMadeFor(group, profile));
 }
 
 /** The order with which a job waits until scaling groups have carried out, or given up, what its action asked for. */

@@ -30,6 +30,7 @@ import { ContainerPort, Uses } from "#shared/model/container-network.ts";
 import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
 import { RunOwner } from "#shared/model/one-off-instances.ts";
+import { EncryptedText } from "#shared/model/workload-values.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -58,8 +59,7 @@ export const InstanceNic = Type.Object({
 });
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
 
-/** Schema of a string map. Viewers can read all values except those that `visibleParamsOf` hides. */
-const stringMapOf = (text: Type.TString) =>
+const stringMapOf = <T extends Type.TSchema>(text: T) =>
   Type.Record(Type.String({ pattern: `^.{1,${INSTANCE_TEXT_CHARS_MAX}}$` }), text, {
     maxProperties: INSTANCE_PARAMS_MAX,
     additionalProperties: false,
@@ -79,7 +79,7 @@ export const INSTANCE_FIELDS = {
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
   /** Parameters passed to the instance's image at creation and at start. */
-  params: stringMapOf(LongText),
+  params: stringMapOf(Type.Union([LongText, EncryptedText])),
 };
 
 export const COMMAND_WORDS_MAX = 64;

@@ -14,6 +14,8 @@ export const Profile = Type.Object({
   type: Id,
   /** The profile's immutable spec: `{type, version, properties}`. */
   spec: FreeForm,
+  /** The scaling group that the profile was made for, once new ciphertexts keep its ID from proving that. */
+  owner: Type.Optional(Id),
   metadata: FreeForm,
   by: Id,
   createdAt: Timestamp,

@@ -42,12 +42,17 @@ const encryptLogins = rule(
   (state, { version, nodes }, { index }) => {
     const result =
       version === undefined ? encryptStaged(state, nodes) : encryptInVersion(state, version, nodes);
-    const existing = loginKeyOf(state);
-    if (existing === null || !result.wereClear) return { ...done([]), rewritten: result.rewritten };
-    state.loginKeys.set(existing.id, { ...existing, clearUntil: index });
-    return { ...done([recordSet("loginKeys", existing.id)]), rewritten: result.rewritten };
+    return { ...done(result.wereClear ? markClearText(state, index) : []), rewritten: result.rewritten };
   },
 );
+
+/** Records that the log up to `index` holds secrets in clear text, which each host then erases from its store. */
+export function markClearText(state: RegistryState, index: number): Touched[] {
+  const existing = loginKeyOf(state);
+  if (existing === null) return [];
+  state.loginKeys.set(existing.id, { ...existing, clearUntil: index });
+  return [recordSet("loginKeys", existing.id)];
+}
 
 interface RewriteResult {
   readonly rewritten: readonly Touched[];

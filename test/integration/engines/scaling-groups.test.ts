@@ -25,6 +25,7 @@ import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
 
 // Tests scaling groups of real processes with the real registry, controllers and instance runtime.
 
@@ -62,7 +63,10 @@ beforeEach(async () => {
     secretPath: null,
   };
   const leaseManager = new LeaseManager({ registry, uptimeMs });
-  instances = await InstanceManager.open({ registry, leaseManager, clock, log, transport }, options);
+  instances = await InstanceManager.open(
+    { registry, leaseManager, clock, log, transport, cipher: TEST_CIPHER },
+    options,
+  );
   await submit(makeCluster(makeMember(1, { peer: SELF, software_version: SOFTWARE_VERSION })));
   await instances.start();
   const publishReport = (): void => {

@@ -1067,6 +1067,8 @@ export class RegistryOracle {
       case "acme.retry":
       case "acme.reencrypt":
         throw new Error("it is checked in test/unit/shared/acme/");
+      case "values.encrypt":
+        throw new Error("it is checked in test/unit/agent/controllers/value-encryption.test.ts");
       case "task.define":
       case "task.remove":
       case "task.advance":

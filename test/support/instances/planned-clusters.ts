@@ -9,6 +9,7 @@ import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import { planManifest } from "#shared/manifest/manifest.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import { clusterViewOf, makeHostView, withHosts } from "./instance-builders.ts";
+import { NO_CIPHER, type ValueCipher } from "#shared/model/workload-values.ts";
 
 // Clusters of two hosts, as the dry run of a manifest leaves them. They have the secret `cert` and three images.
 
@@ -25,7 +26,13 @@ export const NO_HAPROXY: Partial<HostInstances> = {
 export const HOST = { ...NO_HAPROXY, defaultBalancer: "0.0.0.0" };
 export const openLogins = () => expect.unreachable();
 
-export function plan(clusterView: ClusterView, document: unknown, prunes = false, at = 0 as EpochMs): Draft {
+export function plan(
+  clusterView: ClusterView,
+  document: unknown,
+  prunes = false,
+  at = 0 as EpochMs,
+  cipher: ValueCipher = NO_CIPHER,
+): Draft {
   const checked = checkDocument(Manifest, document);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
   const steps = planManifest({ clusterView, at, random: new Prng(0) }, checked.value, {
@@ -33,6 +40,7 @@ export function plan(clusterView: ClusterView, document: unknown, prunes = false
     prunes,
     newUuid: () => crypto.randomUUID(),
     openLogins,
+    cipher,
     parseSetting: () => expect.unreachable(),
     reports: { statusOf: () => expect.unreachable(), isInGrace: () => false },
   });

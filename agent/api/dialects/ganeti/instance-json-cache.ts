@@ -16,11 +16,11 @@ interface CacheEntry {
 
 /** Caches each instance's JSON until it changes: there may be thousands of instances, and few change. */
 export class InstanceJsonCache {
-  readonly #queries: Pick<Queries, "registry" | "membership">;
+  readonly #queries: Pick<Queries, "registry" | "membership" | "logins">;
   readonly #entries = new WeakMap<Instance, CacheEntry>();
   readonly #showsSecrets: boolean;
 
-  constructor(queries: Pick<Queries, "registry" | "membership">, showsSecrets: boolean) {
+  constructor(queries: Pick<Queries, "registry" | "membership" | "logins">, showsSecrets: boolean) {
     this.#showsSecrets = showsSecrets;
     this.#queries = queries;
   }

@@ -19,6 +19,8 @@ import {
 import { withoutNulls, type OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, wrongInput, wrongState } from "./failing-job-steps.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
+import { decryptValues, encryptValues } from "#shared/model/workload-values.ts";
+import { maskedParams } from "#shared/model/instance-fields.ts";
 
 type Changes = Parameters<typeof changeInstance>[2];
 
@@ -57,14 +59,14 @@ export function parseInstanceChanges(
     ...disks.changes,
     ...(hasHvparams && { hvparams }),
     ...(image === undefined ? {} : { system: pinImage(queries, image).system }),
-    ...(Object.keys(own).length === 0 ? {} : { params: mergedParams(instance, own) }),
+    ...(Object.keys(own).length === 0 ? {} : { params: mergedParams(queries, instance, own) }),
   };
   const summary = [
     ...disks.summary,
     ...nics.summary,
     ...summarize("hv", hasHvparams ? withoutSecrets(provided) : {}),
     ...backend.summary,
-    ...summarize("os", withoutSecrets(own)),
+    ...summarize("os", maskedParams(own)),
   ];
   return { changes, summary };
 }
@@ -73,8 +75,11 @@ function summarize(prefix: string, params: OpcodeParams): ChangeSummary[] {
   return Object.entries(params).map(([name, value]) => [`${prefix}/${name}`, value]);
 }
 
-export function mergedParams({ params }: Instance, given: OpcodeParams): Record<string, string> {
-  return merged("osparams", params, restoreMaskedSecrets(given, params));
+/** Returns an instance's parameters after a request, encrypted. */
+export function mergedParams({ logins: { cipher } }: Queries, instance: Instance, given: OpcodeParams) {
+  const { params: stored } = decryptValues({ params: instance.params }, cipher);
+  const params = merged("osparams", stored, restoreMaskedSecrets(given, stored, maskedParams));
+  return encryptValues({ params }, cipher, instance).params;
 }
 
 /** Merges the requested parameters into an instance's current ones. `default` or null removes a value. */

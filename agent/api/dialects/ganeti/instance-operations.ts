@@ -215,7 +215,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     .handle((request) => {
       const { os: image, start, osparams } = parseReinstall(request);
       const instance = findInstance(queries, request);
-      const params = instance && mergedParams(instance, osparams);
+      const params = instance && mergedParams(queries, instance, osparams);
       const reinstall = { text: instanceNameIn(request), image, start, osparams, params };
       return submit(jobs, request, ...reinstallOperations(queries, instance, reinstall));
     });

@@ -25,8 +25,9 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
 import { findGroup } from "#shared/registry/queries/host-groups.ts";
 import { findNetwork } from "#shared/registry/queries/networks.ts";
+import { encryptValues } from "#shared/model/workload-values.ts";
 
-type ClusterQueries = Pick<Queries, "registry" | "membership">;
+type ClusterQueries = Pick<Queries, "registry" | "membership" | "logins">;
 
 /** Parses the spec and placement of a new instance. Throws `bad_request` for malformed input. */
 export function parseInstanceSpec(
@@ -70,7 +71,7 @@ export function parseInstanceSpec(
       spindles: beparams.spindles ?? standard["spindle-use"],
       disks,
       nics: nics.nics,
-      params: parseStringMap("osparams", params["osparams"]),
+      ...encryptValues({ params: parseStringMap("osparams", params["osparams"]) }, queries.logins.cipher),
       metadata: {},
       ...(Object.keys(hvparams).length > 0 && { hvparams }),
       disk_template: template,

@@ -32,7 +32,7 @@ import { toSeconds } from "./python-json.ts";
 import { RECORD_FIELDS } from "./operation-docs.ts";
 import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 
-type ClusterQueries = Pick<Queries, "registry" | "membership">;
+type ClusterQueries = Pick<Queries, "registry" | "membership" | "logins">;
 
 export const InstanceResponse = object(
   {
@@ -134,7 +134,7 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
       vcpus: wholeVcpusOf(instance),
     },
     custom_nicparams: nics.map(customNicParams),
-    custom_osparams: visibleParamsOf(instance, showsSecrets),
+    custom_osparams: visibleParamsOf(instance, showsSecrets ? queries.logins.cipher : null),
     ctime: toSeconds(instance.createdAt),
     mtime: toSeconds(instance.changedAt),
     uuid,

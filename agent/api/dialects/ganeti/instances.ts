@@ -106,6 +106,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
       const name = "OP_INSTANCE_CREATE";
       const params = parseOpcodeParams(name, requireVersion1Body(request.body), {});
       if (params["mode"] === "import") await waitForExportReport(queries, exportNameIn(params));
+      await queries.logins.awaitKey();
       const order = creationOrder(queries, params, queryFlag(request, "dry-run"));
       if ("fails" in order) return submit(jobs, request, { name, params, steps: [order.fails] });
       return submit(jobs, request, { name, params, ...planOnLeader(order) });

@@ -12,7 +12,7 @@ import {
   type Documented,
 } from "#agent/api/openapi/operation.ts";
 import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/cross-cluster-moves.ts";
-import { maskedOperation } from "#shared/jobs/mask-and-truncate-params.ts";
+import { maskedOperation } from "#shared/registry/queries/masked-operations.ts";
 import { timingLogLines } from "#shared/jobs/timeline.ts";
 import type { Job, JobOp } from "#shared/registry/records/job.ts";
 

@@ -15,7 +15,7 @@ const STATUSES: Readonly<Partial<Record<InstanceView["status"], string>>> = {
 
 /** Describes the instance behind a Senlin node; empty if it has none. */
 export function toDetails(
-  { registry, membership }: Queries,
+  { registry, membership, logins }: Queries,
   { instance, port }: GroupNode,
   showsSecrets: boolean,
 ): object {
@@ -30,7 +30,7 @@ export function toDetails(
     host: host?.name ?? null,
     id: known.uuid,
     image: known.system,
-    metadata: visibleParamsOf(known, showsSecrets),
+    metadata: visibleParamsOf(known, showsSecrets ? logins.cipher : null),
     name: known.name,
     status: STATUSES[status] ?? "ERROR",
     updated_at: timeOf(known.changedAt),

@@ -68,6 +68,8 @@ import {
 } from "./operation-docs.ts";
 import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 import { GROUP_NODES_TOPIC, SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
+import { mapProfileValues, requireValues } from "#shared/model/workload-values.ts";
+import { maskedProfileSpec } from "#shared/scaling-groups/instance-profile.ts";
 
 /** Maximum queued node deletions per scaling group. */
 const DELETIONS_MAX = 256;
@@ -277,7 +279,8 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     const identity = stringField(given, "identity") ?? "";
     const instance = resolveInstance(queries.registry, identity);
     if (instance === undefined) throw badRequest(`The instance '${identity}' could not be found.`);
-    return { given, type, instance, spec: specOf(instance, type, mapField(given, "overrides") ?? {}) };
+    const clear = requireValues(instance, queries.logins.cipher);
+    return { given, type, instance, spec: specOf(clear, type, mapField(given, "overrides") ?? {}) };
   };
 
   route("POST /nodes/adopt-preview", WRITE)
@@ -304,13 +307,17 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         by: userNameOf(request),
       };
       const profile = crypto.randomUUID();
-      await submitAction(deps, request, { inputs: given }, (desired) => {
+      const overrides = mapField(given, "overrides");
+      const maskedOverrides = overrides && {
+        overrides: maskedProfileSpec({ properties: overrides })["properties"],
+      };
+      await submitAction(deps, request, { inputs: { ...given, ...maskedOverrides } }, (desired) => {
         const created: Command = {
           type: "profile.create",
           id: profile,
           name: `prof-${own.name}`.slice(0, 255),
           kind: type,
-          spec,
+          spec: mapProfileValues(spec, queries.logins.cipher.encrypt),
           metadata: {},
           by: own.by,
         };

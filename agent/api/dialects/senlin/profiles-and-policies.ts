@@ -37,6 +37,7 @@ import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts
 import { requireVariablesFit } from "#shared/manifest/workload-sizes.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
 import { maskedProfileSpec } from "#shared/scaling-groups/instance-profile.ts";
+import { mapProfileValues, shownValue, type ValueCipher } from "#shared/model/workload-values.ts";
 
 const SPEC_LISTING: Listing<Policy> = {
   id: ({ id }) => id,
@@ -51,20 +52,21 @@ const SPEC_LISTING: Listing<Policy> = {
 
 /** Routes for profiles, the templates of nodes. */
 export const profileRoutes = defineRoutes("Profiles", (route, { queries, commands, clock }) => {
+  const { cipher } = queries.logins;
   const requireProfile = (id: string) => requireResource(queries.registry.profiles, "profile", id);
 
   route("GET /profiles", readsTopics("profiles"))
     .describe("listProfiles", "List profiles", returnsList("profiles", ProfileView, queryOf(SPEC_LISTING)))
     .handle(async (request) => ({
       profiles: applyListQuery<Profile>(request, queries.registry.profiles.values(), SPEC_LISTING).map(
-        (one) => toProfile(queries.registry, redactProfile(request, one)),
+        (one) => toProfile(queries.registry, redactProfile(request, cipher, one)),
       ),
     }));
   route("GET /profiles/:id", readsTopics("profiles"))
     .describe("getProfile", "Get a profile", returnsOne("profile", ProfileView))
     .handle(async (request) => {
       const known = requireProfile(request.params.id);
-      return { profile: toProfile(queries.registry, redactProfile(request, known)) };
+      return { profile: toProfile(queries.registry, redactProfile(request, cipher, known)) };
     });
 
   route("POST /profiles", WRITE)
@@ -79,11 +81,22 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
         `Failed in creating profile ${own.name}: `,
       );
       const metadata = mapField(given, "metadata") ?? {};
+      await queries.logins.awaitKey();
       await commands.submit(
-        { type: "profile.create", ...own, kind: type, spec, metadata },
+        {
+          type: "profile.create",
+          ...own,
+          kind: type,
+          spec: mapProfileValues(spec, cipher.encrypt),
+          metadata,
+        },
         writeContext(request),
       );
-      return reply.code(201).send({ profile: toProfile(queries.registry, requireProfile(own.id)) });
+      return reply
+        .code(201)
+        .send({
+          profile: toProfile(queries.registry, redactProfile(request, cipher, requireProfile(own.id))),
+        });
     });
 
   route("POST /profiles/validate", WRITE)
@@ -107,7 +120,9 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
       const known = requireProfile(request.params.id);
       const changes = requireChanges(known, requested);
       await commands.submit({ type: "profile.update", id: known.id, ...changes }, writeContext(request));
-      return { profile: toProfile(queries.registry, requireProfile(known.id)) };
+      return {
+        profile: toProfile(queries.registry, redactProfile(request, cipher, requireProfile(known.id))),
+      };
     });
 
   route("DELETE /profiles/:id", WRITE)
@@ -230,8 +245,11 @@ export function newProfileId(
   throw badRequest(`Cannot update a ${what} to a different profile type, operation aborted.`);
 }
 
-function redactProfile(request: FastifyRequest, profile: Profile): Profile {
-  return canSeeSecrets(request) ? profile : { ...profile, spec: maskedProfileSpec(profile.spec) };
+function redactProfile(request: FastifyRequest, cipher: ValueCipher, profile: Profile): Profile {
+  const spec = canSeeSecrets(request)
+    ? mapProfileValues(profile.spec, (value) => shownValue(value, cipher))
+    : maskedProfileSpec(profile.spec);
+  return { ...profile, spec };
 }
 
 /** Redacts a policy for non-administrators: the URL of a webhook is usually its only credential. */

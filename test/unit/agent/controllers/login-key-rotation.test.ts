@@ -18,6 +18,7 @@ import { secretContext } from "#shared/registry/records/secret.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { acmeKeysOf } from "#shared/registry/queries/site-certificates.ts";
 import { ACCOUNT_CONTEXT, certificateContext } from "#shared/registry/records/site-certificate.ts";
+import { valueCipher } from "#agent/credentials/value-cipher.ts";
 
 const VOTERS = ["peer-1", "peer-2", "peer-3"];
 
@@ -54,6 +55,7 @@ beforeEach(async () => {
       },
       reencrypt: (node, id) => reencryptLogins(node, keys, id),
       reencryptSecret: (secret, id) => reencryptSecret(secret, keys, id),
+      cipherFor: (id) => valueCipher({ active: () => keys.get(id) ?? null, byId: (one) => keys.get(one) }),
     },
     log: new RecordingLog(),
   });

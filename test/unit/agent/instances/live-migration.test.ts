@@ -43,7 +43,7 @@ function setUp(self = "peer-2") {
     uptimeMs: () => 0,
     provide: async () => {
       const delivery = deliveryOf([{ kind: "secret", name: "key", value: "current" }], current);
-      return { environment: {}, secretFiles: {}, needsIsolation: false, delivery };
+      return { environment: {}, params: {}, secretFiles: {}, needsIsolation: false, delivery };
     },
     transport: { self, request: vi.fn(), onRequest: (method, handler) => void handlers.set(method, handler) },
     driver: {

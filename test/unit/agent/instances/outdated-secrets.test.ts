@@ -14,6 +14,7 @@ import { GRANTED_LEASES } from "#test/support/fakes/granted-leases.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { forAllKinds, makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
 
 // Tests which secrets and passwords a host reports as outdated. A ciphertext here is the key's name and the value.
 
@@ -65,7 +66,7 @@ function startAgent() {
     clock: new SystemClock(),
   });
   const provisioning = provisioningOf(
-    { registry, environment },
+    { registry, environment, cipher: TEST_CIPHER },
     {
       systems: [],
       registryImages: [],

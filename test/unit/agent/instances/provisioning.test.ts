@@ -8,11 +8,14 @@ import { MASK } from "#shared/lib/mask-secrets.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
+import { ENCRYPTED_PREFIX, encryptValues } from "#shared/model/workload-values.ts";
 
 const VALUES = { text: "line one\nline two", binary: "\0\u00FF", large: "x".repeat(50_000) };
 const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { ciphertext: btoa(value) }]));
 const state = {
   secrets,
+  groupNodes: new Map(),
   members: new Map([["moved", { addrIndex: 9 }]]),
   images: new Map([["web+1", {}]]),
 } as unknown as RegistryState;
@@ -33,7 +36,7 @@ function provisioning(isAllowed: boolean) {
     systems: [{ name: "own", kind: "process" as const }],
     registryImages: isAllowed ? [] : undefined,
   };
-  return provisioningOf({ registry, environment }, host);
+  return provisioningOf({ registry, environment, cipher: TEST_CIPHER }, host);
 }
 
 function provide(image: string, env: Environment, isAllowed: boolean, command: string[] = []) {
@@ -92,7 +95,7 @@ test("the passwords in an instance's variables, parameters and command are maske
   const env = { URL: "postgres://shop:ab/cd@db/shop", COOKIE_SECURE: "true" };
   const instance = { env, params: { api_token: "hunter2" }, command: ["app", "--password", "sesame"] };
   expect(provisioning(true).redact(instance, `${env.URL} refused hunter2 and sesame: true.`)).toBe(
-    `postgres://shop:${MASK}@db/shop refused ${MASK} and ${MASK}: true.`,
+    `${MASK} refused ${MASK} and ${MASK}: true.`,
   );
 });
 
@@ -114,4 +117,22 @@ test.each([
 ])("masks output that %s", (_, output, expected) => {
   secrets.set("cut", { ciphertext: Buffer.from("äbcdefgh-1234\n1234-wxyz").toString("base64") });
   expect(environment.redact({ A: { secret: "cut" } }, output)).toBe(expected);
+});
+
+test("an instance gets its values in clear text, and they are masked in its output under any name", async () => {
+  const values = { env: { A: "first" }, params: { b: "second" }, files: { "/c": { text: "one\nthird" } } };
+  const stored = { system: "web+1", kind: "process", nics: [], ...encryptValues(values, TEST_CIPHER) };
+  const instance = stored as unknown as Instance;
+  expect(await provisioning(true).provide(instance, new AbortController().signal)).toMatchObject({
+    environment: values.env,
+    params: values.params,
+    mountedFiles: { "/c": btoa("one\nthird") },
+  });
+  expect(provisioning(true).redact(instance, "first, second, third.")).toBe(`${MASK}, ${MASK}, ${MASK}.`);
+});
+
+test("an instance does not start with a value whose key its host lacks", async () => {
+  await expect(provide("own", { OSP_A: `${ENCRYPTED_PREFIX}1.lost.data` }, true)).rejects.toThrow(
+    "this host lacks the key of env.OSP_A",
+  );
 });

@@ -6,6 +6,7 @@ import { asPolicies, shortened } from "#shared/manifest/group-shorthand.ts";
 import type { DefinedGroup } from "#shared/manifest/group-template.ts";
 import { defineScalingGroup, patchedScalingGroup } from "#shared/manifest/scaling-group-spec.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 const SHORT = { port: 8080, health: "/health", update: { start_timeout_s: 8 } };
 /** What the command line of 0.4.0 sends for the same. */
@@ -13,7 +14,12 @@ const LONG = { policies: policiesWith({}, { port: 8080, healthPath: "/health", s
 
 function defined(spec: ScalingGroupSpec, { before = null, reconciles = true }: Options = {}) {
   const view = clusterViewOf(withHosts(1), [makeHostView()]);
-  return defineScalingGroup(view, ["web"], { image: "web", ...spec }, { before, reconciles });
+  return defineScalingGroup(
+    view,
+    ["web"],
+    { image: "web", ...spec },
+    { before, reconciles, cipher: NO_CIPHER },
+  );
 }
 
 interface Options {

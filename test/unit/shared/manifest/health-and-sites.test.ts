@@ -23,6 +23,7 @@ import { addressRoutesOf, routesTo } from "#shared/scaling-groups/address-balanc
 import { backendsOf } from "#shared/scaling-groups/balancer-backends.ts";
 import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { clusterWith, HOST, openLogins, plan } from "#test/support/instances/planned-clusters.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 const NOW = 0 as EpochMs;
 const shop = (fields: object) => ({ instances: { shop: { image: "app", ...fields } } });
@@ -30,7 +31,8 @@ const web = (fields: object) => ({ scaling_groups: { web: { image: "app", ...fie
 const shopOf = ({ registry }: ClusterView) => instanceNamed(registry, "shop") ?? expect.unreachable();
 const groupOf = ({ registry }: ClusterView) =>
   [...registry.scalingGroups.values()][0] ?? expect.unreachable();
-const exported = (view: ClusterView) => exportManifest(view, { showsSecrets: false, openLogins }).manifest;
+const exported = (view: ClusterView) =>
+  exportManifest(view, { showsSecrets: false, cipher: NO_CIPHER, openLogins }).manifest;
 const SITE = { https: "shop.example.com" };
 
 describe("a standalone instance's https", () => {

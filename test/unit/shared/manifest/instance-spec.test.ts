@@ -46,6 +46,7 @@ import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/
 import { maskedProfileSpec } from "#shared/scaling-groups/instance-profile.ts";
 import { instanceLosses } from "#shared/instances/data-loss-warnings.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 const SECRET = "hunter2";
 const RUNS = { numRuns: 60 };
@@ -105,6 +106,7 @@ function plan(clusterView: ClusterView, document: unknown, prunes = false): Draf
     prunes,
     newUuid,
     openLogins,
+    cipher: NO_CIPHER,
     parseSetting: () => expect.unreachable(),
     reports: { statusOf: () => expect.unreachable(), isInGrace: () => false },
   };
@@ -129,7 +131,7 @@ const named = (view: ClusterView, name: string): Instance =>
 
 function requestOf(view: ClusterView, spec: InstanceSpec): NewInstance {
   const context = { view, path: [], newUuid };
-  return creationOrder(context, defineInstance(context, "copy", spec), spec).wish;
+  return creationOrder(context, defineInstance({ ...context, cipher: NO_CIPHER }, "copy", spec), spec).wish;
 }
 
 /** Creates an instance, and applies the settings that its host would read from a file. */
@@ -261,7 +263,9 @@ describe("a random spec survives", () => {
   test("a manifest's export and apply, masked on the same cluster and whole on another", () =>
     forRandomInstances(specs, (view, original) => {
       const exported = (showsSecrets: boolean) =>
-        throughJson(exportManifest(view, { showsSecrets, openLogins }).manifest) as Manifest;
+        throughJson(
+          exportManifest(view, { showsSecrets, cipher: NO_CIPHER, openLogins }).manifest,
+        ) as Manifest;
       expect(JSON.stringify(exported(false))).not.toContain(SECRET);
       expect(plan(view, exported(false)).changes).toEqual([]);
       const other = clusterWith({ instances: exported(true).instances });
@@ -449,7 +453,7 @@ describe.each(["instances", "scaling_groups"])("a container's field in %s", (sec
       container_port: 80,
     };
     const { view, changes } = plan(clusterWith(), { [section]: { one } });
-    const { manifest } = exportManifest(view, { showsSecrets: false, openLogins });
+    const { manifest } = exportManifest(view, { showsSecrets: false, cipher: NO_CIPHER, openLogins });
     const profiles = [...view.registry.profiles.values()].map(({ spec }) => maskedProfileSpec(spec));
     expect(JSON.stringify([changes, manifest, profiles])).not.toContain(SECRET);
     expect(plan(view, throughJson(manifest)).changes).toEqual([]);

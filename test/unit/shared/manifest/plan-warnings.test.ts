@@ -5,6 +5,7 @@ import { runToCompletion } from "#shared/lib/time-slicing.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { planManifest } from "#shared/manifest/manifest.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 test("a manifest's plan repeats the warnings of its job, and no other line of the log", () => {
   const { liveness, report } = makeHostView({}, { memory: 1600 });
@@ -18,6 +19,7 @@ test("a manifest's plan repeats the warnings of its job, and no other line of th
         by: "admin",
         prunes: false,
         newUuid: () => crypto.randomUUID(),
+        cipher: NO_CIPHER,
         openLogins: () => expect.unreachable(),
         parseSetting: () => expect.unreachable(),
         reports: { statusOf: () => undefined, isInGrace: () => false },

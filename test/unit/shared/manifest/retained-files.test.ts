@@ -8,6 +8,7 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import { planManifest } from "#shared/manifest/manifest.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 // What a plan says about the disks that it removes. test/e2e/instances/retained-files.test.ts runs its commands.
 
@@ -20,6 +21,7 @@ function plan(clusterView: ClusterView, manifest: Manifest) {
       by: "admin",
       prunes: true,
       newUuid: () => crypto.randomUUID(),
+      cipher: NO_CIPHER,
       openLogins: () => expect.unreachable(),
       parseSetting: () => expect.unreachable(),
       reports: { statusOf: () => undefined, isInGrace: () => false },

@@ -19,6 +19,7 @@ import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts"
 import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { listeningOf } from "#shared/instances/listen-addresses.ts";
 import { clusterWith, HOST, NO_HAPROXY, openLogins, plan } from "#test/support/instances/planned-clusters.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 // How `{ address: NAME }`, `uses`, `before_release` and `https` are planned. test/e2e/instances/stack.test.ts runs them.
 
@@ -48,7 +49,7 @@ const STACK = {
 
 test("an export of a stack changes nothing", () => {
   const view = clusterWith(STACK);
-  const { manifest } = exportManifest(view, { showsSecrets: false, openLogins });
+  const { manifest } = exportManifest(view, { showsSecrets: false, cipher: NO_CIPHER, openLogins });
   expect(manifest["scaling_groups"]).toMatchObject({
     ...STACK.scaling_groups,
     proxy: {
@@ -185,7 +186,7 @@ describe("a name in uses", () => {
     expect(stagesOf(cluster(), SITE)).toEqual(["create db", "wait for db", "create web", "wait for web"]);
     const view = cluster(SITE);
     expect([...view.registry.addresses.keys()]).toEqual(["db"]);
-    const { manifest } = exportManifest(view, { showsSecrets: false, openLogins });
+    const { manifest } = exportManifest(view, { showsSecrets: false, cipher: NO_CIPHER, openLogins });
     expect(manifest).toMatchObject(SITE);
     expect(plan(view, manifest, true).stages).toEqual([]);
     expect(() => plan(view, { instances: {} }, true)).toThrow("cannot delete db: its address is used by web");

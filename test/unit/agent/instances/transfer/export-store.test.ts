@@ -8,6 +8,7 @@ import { Exports } from "#agent/instances/transfer/export-store.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
 
 let directory: string;
 let exports: Exports;
@@ -34,6 +35,7 @@ beforeEach(async () => {
   exports = new Exports(
     {
       registry,
+      cipher: TEST_CIPHER,
       transfers: {
         download: async ({ kind, of }, _source, { into }) => {
           await rm(into, { recursive: true, force: true });

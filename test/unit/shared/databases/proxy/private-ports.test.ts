@@ -11,6 +11,7 @@ import { exportManifest, planManifest } from "#shared/manifest/manifest.ts";
 import { hasEmptyPassword, inClearText } from "#shared/registry/queries/database-login-encryption.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 test.each([
   [["0.0.0.0", "::"], "10.0.0.1", ["10.0.0.1", "127.0.0.1", "::1"]],
@@ -76,6 +77,7 @@ describe("a private port", () => {
             by: "admin",
             prunes: false,
             newUuid: () => crypto.randomUUID(),
+            cipher: NO_CIPHER,
             openLogins: inClearText,
             parseSetting: () => expect.unreachable(),
             reports: { statusOf: () => undefined, isInGrace: () => false },
@@ -98,7 +100,7 @@ describe("a private port", () => {
 
   test("is not exported, so that the export changes nothing, and publishes nothing elsewhere", () => {
     const { clusterView, plan } = fixture();
-    const options = { showsSecrets: true, openLogins: inClearText };
+    const options = { showsSecrets: true, cipher: NO_CIPHER, openLogins: inClearText };
     const { shop = {} } = (exportManifest(clusterView, options).manifest as Manifest).databases ?? {};
     expect(shop).toMatchObject({ replicas: 1 });
     expect(plan({ shop }).changes).toEqual([]);
