@@ -26,7 +26,8 @@ const TEXTS: Readonly<Record<BackupGap, Text>> = {
   no_key: {
     kind: "backups_lack_login_keys",
     summary: "The login keys are not backed up, because there is no backup key to encrypt them with",
-    meaning: "If all hosts are lost, databases get new passwords, and secrets must be entered again.",
+    meaning:
+      "If all hosts are lost, databases get new passwords, and secrets and variables must be entered again.",
     remedy: "Set a backup key; see docs/guides/BACKUPS.md. To see the current setting:",
     command: "muster config get database.backup_encryption_key_file",
   },

@@ -23,7 +23,6 @@ export function withoutParameters(value: unknown): unknown {
 
 /** Masks an instance's parameters in an operation that an earlier version has stored, which recognized fewer secrets. */
 export function maskedOperation(op: JobOp): JobOp {
-  if (!op.name.startsWith("OP_INSTANCE_")) return op;
   const masked = (values: JobOp["params"]) => withoutSecrets(values, () => false);
   const params = { ...op.params, ...masked(pickFields(op.params, ["hvparams"])) };
   const showsParams = ["OP_INSTANCE_SET_PARAMS", "OP_INSTANCE_QUERY_DATA"].includes(op.name);

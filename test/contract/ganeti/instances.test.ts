@@ -247,7 +247,7 @@ describe("remote import and export", () => {
 
 describe("rejects an invalid create request with 400", () => {
   test.each([
-    [{ osparams_secret: { key: "x" } }, "is not supported; have the instance fetch its secrets"],
+    [{ osparams_secret: { key: "x" } }, "is not supported; use 'osparams'"],
     [{ name: "no name!" }, "The name of an instance"],
     [{ beparams: { colour: 1 } }, "Unknown parameter"],
     [{ disks: [{ size: "large" }], disk_template: "file" }, "Each disk requires a size"],
@@ -263,11 +263,11 @@ test("secret parameters are never stored in a job, even for an unknown instance"
   const modified = await send("PUT", "/2/instances/nobody/modify", { osparams_private });
   expect([modified.status, modified.text]).toEqual([
     400,
-    expect.stringContaining("is not supported; have the instance fetch its secrets"),
+    expect.stringContaining("is not supported; use 'osparams'"),
   ]);
   const many = await send("POST", "/2/instances-multi-alloc", { instances: [{ ...WEB, osparams_private }] });
   expect(many.status).toBe(400);
   await job(await send("POST", "/2/instances/nobody/reinstall", { osparams: { db_pass: "hunter2" } }));
-  expect((await send("GET", "/2/jobs?bulk=1")).text).toContain('"db_pass": "[secret]"');
+  expect((await send("GET", "/2/jobs?bulk=1")).text).toContain('"db_pass": "********"');
   expect(JSON.stringify([...cluster.api.registry.state.jobs.values()])).not.toContain("hunter2");
 });

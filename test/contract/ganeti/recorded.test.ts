@@ -85,6 +85,7 @@ const INTENDED_DIFFERENCES: Readonly<Record<string, Difference>> = {
   },
   "inst-create-unresolvable": { status: 200, as: "name_check", undo: "/2/instances/unit.gnt.test" },
   "inst-info-reader": { status: 403, as: "GET /2/instances/I/info" },
+  "inst-modify-osparams": { status: 200, contains: '["os/dhcp", "********"]', as: "jobs show none" },
   "inst-modify-badosparam": { status: 200, contains: "os/zzz", as: "osparams" },
   "inst-modify-badhvparam": { status: 200, contains: "Unknown parameter 'zzz'", as: "classes" },
   "inst-modify-nobody": { status: 200, as: "/modify` without a body" },

@@ -9,6 +9,8 @@ import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { basic } from "#test/support/fakes/fake-api.ts";
 import { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
+import { decryptValues } from "#shared/model/workload-values.ts";
 
 // Databases and scaling groups need real agents: see test/e2e/manual/docs-manifest-commands.test.ts.
 
@@ -40,7 +42,8 @@ const MANIFEST = {
 };
 
 let cluster: ManifestCluster;
-const instance = (name: string) => instanceNamed(cluster.state, name) ?? expect.unreachable();
+const instance = (name: string) =>
+  decryptValues(instanceNamed(cluster.state, name) ?? expect.unreachable(), TEST_CIPHER);
 const withWeb = (changes: object) => ({ instances: { web1: { ...WEB, ...changes } } });
 
 beforeEach(async () => {

@@ -6,6 +6,8 @@ import { epochMs } from "#shared/lib/time.ts";
 import { scheduleStep } from "#shared/tasks/due-occurrences.ts";
 import { ADMIN } from "#test/support/fakes/fake-api.ts";
 import { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
+import { encryptValues } from "#shared/model/workload-values.ts";
 
 const key = LoginKey.generate();
 const images = (word = "one") => ({ shop: { kind: "fake", command: [word] } });
@@ -41,7 +43,7 @@ test("a task is created, exported with its password masked, changed and pruned",
   expect([await cluster.apply(exported), await applyTask({ schedule: " 0  3 * * *\n" })]).toEqual([[], []]);
   expect(await cluster.apply({ ...exported, images: images("two") })).toContain("change task invoices");
   expect([...cluster.state.tasks.values()]).toMatchObject([
-    { template: { image: "shop+2", env: INVOICES.env } },
+    { template: encryptValues({ image: "shop+2", env: INVOICES.env }, TEST_CIPHER) },
   ]);
   expect(await cluster.apply({ tasks: {} })).toEqual([]);
   expect(await cluster.apply({ tasks: {} }, { prune: true })).toEqual(["delete task invoices"]);

@@ -64,7 +64,7 @@ describe.each([
     expect((await cluster.send("POST", `dry-run/muster/v1/${path}`, body)).json()).toEqual({ losses: [] });
     expect(cluster.state.jobs.size).toBe(0);
     await cluster.untilSucceeded((await cluster.send("POST", path, body)).json().job);
-    expect((await cluster.export())[section]).toMatchObject({ web: { env: body.env } });
+    expect((await cluster.export("?with_secrets=true"))[section]).toMatchObject({ web: { env: body.env } });
   });
 
   test("a workload that is over the limit already keeps its variables through other changes", async () => {

@@ -65,7 +65,7 @@ test("a profile's admin_pass is never stored or returned", async () => {
   ).not.toContain("hunter2");
 });
 
-test("user_data is masked for viewers", async () => {
+test("user_data, metadata and parameters are masked for viewers", async () => {
   await api.addViewer();
   const guestParams = { user_data: "password: hunter2", colour: "red" };
   const specs = {
@@ -77,7 +77,9 @@ test("user_data is masked for viewers", async () => {
     await api.requestOk("POST", "/v1/profiles", { profile: { name, spec } });
     const path = `/v1/profiles/${name}`;
     expect(await api.requestOk("GET", path)).toMatchObject({ profile: { spec } });
-    const hidden: unknown = JSON.parse(JSON.stringify(spec).replace(guestParams.user_data, "********"));
+    const hidden: unknown = JSON.parse(
+      JSON.stringify(spec).replaceAll(/password: hunter2|(?<=")red(?=")/g, "********"),
+    );
     const seen = await api.request("GET", path, undefined, { headers: VIEWER });
     expect(seen.json()).toMatchObject({ profile: { spec: hidden } });
   }

@@ -29,6 +29,7 @@ import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
 
 // The leader's real controllers, planner and reducers over hundreds of hosts that obey at once. IDs have their real
 // lengths, and log entries and reports their real limits.
@@ -125,7 +126,7 @@ export class LargeWorld {
   }
 
   plan(manifest: Manifest, { prunes = false } = {}): Draft {
-    const options = { by: "admin", prunes, newUuid: this.newUuid } as ApplyOptions;
+    const options = { by: "admin", prunes, newUuid: this.newUuid, cipher: TEST_CIPHER } as ApplyOptions;
     return this.inSlices(planManifest(this.planning, manifest, options));
   }
 

@@ -54,14 +54,11 @@ export function withoutNulls(params: unknown): OpcodeParams {
   return Object.fromEntries(Object.entries(params ?? {}).filter(([, value]) => value !== null));
 }
 
-/** Rejects secret OS parameters up front: anyone who can read instances or jobs would see them. */
+/** Rejects the OS parameters that Ganeti hides, because muster hides and encrypts the ordinary ones. */
 function refuseSecrets(params: OpcodeParams): void {
   for (const key of ["osparams_private", "osparams_secret"])
     if (Object.keys(params[key] ?? {}).length > 0)
-      throw badRequest(
-        key,
-        `'${key}' is not supported; have the instance fetch its secrets from another source`,
-      );
+      throw badRequest(key, `'${key}' is not supported; use 'osparams', which only administrators can read`);
 }
 
 function invalidParameter(name: OpcodeName, key: string): Error {

@@ -56,7 +56,7 @@ const FIELD_DESCRIPTIONS: Readonly<Record<string, string>> = {
   snode: "With `drbd`, the node that holds the disk replica.",
   pnode: "The node to run the instance on. Default: the node with the most free capacity.",
   osparams:
-    "String parameters passed to the instance. Users with the viewer role can read them, except those recognized as secrets.",
+    "String parameters passed to the instance. They are stored encrypted, and only administrators can read them.",
   osparams_private: "Must be empty.",
   osparams_secret: "Must be empty.",
   iallocator: "Any name is accepted; muster has only one allocator.",

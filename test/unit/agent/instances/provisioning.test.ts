@@ -16,6 +16,7 @@ const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { c
 const state = {
   secrets,
   groupNodes: new Map(),
+  profiles: new Map(),
   members: new Map([["moved", { addrIndex: 9 }]]),
   images: new Map([["web+1", {}]]),
 } as unknown as RegistryState;
@@ -41,7 +42,7 @@ function provisioning(isAllowed: boolean) {
 
 function provide(image: string, env: Environment, isAllowed: boolean, command: string[] = []) {
   return provisioning(isAllowed).provide(
-    { system: image, kind: "process", env, command, nics: [] as Instance["nics"] } as Instance,
+    { uuid: "i", system: image, kind: "process", env, command, nics: [] as Instance["nics"] } as Instance,
     new AbortController().signal,
   );
 }
@@ -121,7 +122,13 @@ test.each([
 
 test("an instance gets its values in clear text, and they are masked in its output under any name", async () => {
   const values = { env: { A: "first" }, params: { b: "second" }, files: { "/c": { text: "one\nthird" } } };
-  const stored = { system: "web+1", kind: "process", nics: [], ...encryptValues(values, TEST_CIPHER) };
+  const stored = {
+    uuid: "i",
+    system: "web+1",
+    kind: "process",
+    nics: [],
+    ...encryptValues(values, TEST_CIPHER),
+  };
   const instance = stored as unknown as Instance;
   expect(await provisioning(true).provide(instance, new AbortController().signal)).toMatchObject({
     environment: values.env,

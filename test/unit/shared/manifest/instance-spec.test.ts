@@ -240,7 +240,10 @@ describe("a random spec survives", () => {
 
   test("an export and an import through Ganeti's API", () =>
     forRandomInstances(specsOfGaneti, (view, original) => {
-      const queries = withExports(view, [exportOf(original)]) as Queries;
+      const queries = {
+        ...withExports(view, [exportOf(original)]),
+        logins: { cipher: NO_CIPHER },
+      } as Queries;
       const request = { mode: "import", instance_name: "copy", src_path: "original", disks: [], nics: [] };
       const source = resolveImportSource(queries, request);
       const parsed = "fails" in source ? source : parseInstanceSpec(queries, source.params, source.vcpus);

@@ -9,6 +9,7 @@ import type { ApplyOptions } from "#shared/manifest/draft.ts";
 import { planManifest } from "#shared/manifest/manifest.ts";
 import { cpuLimitOf, wholeVcpusOf } from "#shared/model/vcpus.ts";
 import { clusterViewOf, makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 /** One host with two cores, and so eight vCPUs. */
 function cluster(): ClusterView {
@@ -26,7 +27,12 @@ function cluster(): ClusterView {
 }
 
 function plan(clusterView: ClusterView, manifest: Manifest) {
-  const options = { by: "admin", prunes: false, newUuid: (): string => crypto.randomUUID() } as ApplyOptions;
+  const options = {
+    by: "admin",
+    prunes: false,
+    newUuid: (): string => crypto.randomUUID(),
+    cipher: NO_CIPHER,
+  } as ApplyOptions;
   return runToCompletion(
     planManifest({ clusterView, at: epochMs(1), random: new Prng(0) }, manifest, options),
   );

@@ -116,7 +116,10 @@ test("an import restores variables and tags, which the host does not report", as
   await write();
   expect(JSON.stringify(await exports.list())).not.toMatch(/hunter2|blue/);
   expect(await read()).toEqual([]);
-  expect(registry.state.instances.get("i-2")).toMatchObject({ env: { OSP_KEY: "hunter2" }, tags: ["blue"] });
+  expect(registry.state.instances.get("i-2")).toMatchObject({
+    env: { OSP_KEY: TEST_CIPHER.encrypt("hunter2") },
+    tags: ["blue"],
+  });
 });
 
 test("an export of 0.4.0 is imported, and the job says what it lacks", async () => {
@@ -137,5 +140,5 @@ test("an export of 0.4.0 is imported, and the job says what it lacks", async () 
     "The export does not record environment variables: check them.",
     "tags: blue in the export, not set now",
   ]);
-  expect(registry.state.instances.get("i-2")?.params).toEqual({ a: "b" });
+  expect(registry.state.instances.get("i-2")?.params).toEqual({ a: TEST_CIPHER.encrypt("b") });
 });
