@@ -247,7 +247,7 @@ describe("remote import and export", () => {
 
 describe("rejects an invalid create request with 400", () => {
   test.each([
-    [{ osparams_secret: { key: "x" } }, "is not supported; use 'osparams'"],
+    [{ osparams_secret: { key: "x" } }, "which only administrators can read"],
     [{ name: "no name!" }, "The name of an instance"],
     [{ beparams: { colour: 1 } }, "Unknown parameter"],
     [{ disks: [{ size: "large" }], disk_template: "file" }, "Each disk requires a size"],
@@ -263,7 +263,7 @@ test("secret parameters are never stored in a job, even for an unknown instance"
   const modified = await send("PUT", "/2/instances/nobody/modify", { osparams_private });
   expect([modified.status, modified.text]).toEqual([
     400,
-    expect.stringContaining("is not supported; use 'osparams'"),
+    expect.stringContaining("which only administrators can read"),
   ]);
   const many = await send("POST", "/2/instances-multi-alloc", { instances: [{ ...WEB, osparams_private }] });
   expect(many.status).toBe(400);

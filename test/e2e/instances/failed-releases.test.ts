@@ -63,13 +63,13 @@ describe("releases of a group", { timeout: 120_000 }, () => {
       /^farm-release-\w+ \(removed\) \| migrating to broken$/m,
     );
     expect(await typed(releases)).toMatch(
-      /^3 +\S+ +local +failed +app\+1 +env.VERSION: two -> broken\n +failed: farm-\d: .*code 3/m,
+      /^3 +\S+ +local +failed +app\+1 +env.VERSION: changed\n +failed: farm-\d: .*code 3/m,
     );
     expect(await typed(events)).toMatch(/ {2}farm: release 3 failed, and 2 stays live: farm-\d/);
     await typed(rollback);
     expect(await typed(mentioned("muster logs farm-3"))).toBe("starting two\nstopping two\n");
     expect(await typed(releases)).toMatch(
-      /^4 .* live .* rollback to 1\n +env.VERSION: two -> one$[^]*^2 .* rolled back /m,
+      /^4 .* live .* rollback to 1\n +env.VERSION: changed$[^]*^2 .* rolled back /m,
     );
   });
 

@@ -8,7 +8,7 @@ import { MUSTER, type AgentProcess } from "#test/support/fleet/agent-processes.t
 import { PREVIOUS_VERSION } from "#test/support/fleet/released-agent.ts";
 
 import { except, EXPLICIT_FIELDS, RAISE_CHANGES, RESTART_CHANGES } from "./objects/expected-changes.ts";
-import { changesBetween, type Facts } from "./objects/facts.ts";
+import { changesBetween, snapshotIn, type Facts } from "./objects/facts.ts";
 import { objectsOf, populate, runForAll, writeManifest, type History } from "./objects/object-tables.ts";
 import { observeHosts, observeReports, readSnapshot } from "./objects/observe.ts";
 import { LONG, OldCluster } from "./objects/old-cluster.ts";
@@ -183,6 +183,10 @@ describe.each(CLUSTERS)("a cluster of $name with every kind of object", ({ histo
     expect
       .soft(except(changes, ...RAISE_CHANGES, ...RESTART_CHANGES, ...byClients, TRIAL_HOST_CHANGES))
       .toEqual([]);
+
+    const stored = snapshotIn((await hosts[0].get("/muster/v1/backup")).text);
+    expect(stored).toContain(String.raw`"OSP_MODE":"\u0000`);
+    expect(stored).not.toContain('"OSP_MODE":"live"');
 
     await runForAll(cluster, objects, "check");
     await expectAgreement(hosts);

@@ -28,7 +28,7 @@ import { hasEnded } from "#shared/registry/records/job.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
 import type { Draft } from "#shared/manifest/draft.ts";
-import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
+import { NO_CIPHER } from "#shared/model/workload-values.ts";
 
 // The leader's real controllers, planner and reducers over models of hosts, in virtual time. An instance's parameter
 // `release` decides how it behaves: `crash…` exits 4 s after each start, `deaf…` never passes a health check, and
@@ -148,7 +148,7 @@ export class GroupWorld {
     { prunes = false, origin }: { prunes?: boolean; origin?: Manifest["exported_from"] } = {},
   ): Draft {
     const planning = { clusterView: this.view, at: epochMs(this.nowMs), random: new Prng(0) };
-    const options = { by: "a", prunes, newUuid: this.newId, cipher: TEST_CIPHER } as Parameters<
+    const options = { by: "a", prunes, newUuid: this.newId, cipher: NO_CIPHER } as Parameters<
       typeof planManifest
     >[2];
     const steps = planManifest(

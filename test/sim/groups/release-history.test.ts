@@ -44,8 +44,8 @@ test("the history says who changed what, and how it ended; a resize is no releas
   await world.outcomeOf(world.act((action) => restartJob(action, world.group())));
   expect(history(world)).toEqual([
     "1 superseded: first release",
-    "2 superseded: params.release: one -> two",
-    "3 failed: params.release: two -> deaf",
+    "2 superseded: params.release: changed",
+    "3 failed: params.release: changed",
     "4 live: restart",
   ]);
 });
@@ -58,9 +58,9 @@ test("a rollback takes any release with its health check, and a plain one still 
   expect(await world.outcomeOf(rollBack(world))).toBe("success");
   expect(running(world)).toEqual(["three", "three"]);
   expect(history(world).slice(2)).toEqual([
-    "3 rolled_back: params.release: two -> three, health: /health -> /other",
-    "4 rolled_back: rollback to 1, params.release: three -> one, health: /other -> /health",
-    "5 live: rollback to 3, params.release: one -> three, health: /health -> /other",
+    "3 rolled_back: params.release: changed, health: /health -> /other",
+    "4 rolled_back: rollback to 1, params.release: changed, health: /other -> /health",
+    "5 live: rollback to 3, params.release: changed, health: /health -> /other",
   ]);
 });
 
@@ -128,7 +128,7 @@ test("secrets in variables are masked, and a release that needs a deleted secret
   );
   await world.outcomeOf(world.apply(spec("one", { env: { OSP_PASSWORD: "hunter3" } })));
   expect(JSON.stringify(releases(world))).not.toContain("hunter");
-  expect(history(world)[1]).toContain("env.OSP_PASSWORD: ******** -> ********");
+  expect(history(world)[1]).toContain("env.OSP_PASSWORD: changed");
   world.state.secrets.delete("key");
   expect(releases(world).map((one) => one.not_restorable)).toEqual([
     null,

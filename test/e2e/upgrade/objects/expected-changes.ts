@@ -20,6 +20,9 @@ export const RAISE_CHANGES: readonly RegExp[] = [
   // An instance's owner becomes a field.
   /^removed record instances .* metadata: \{(?:"elastic_node":"[\da-f-]+")?\}$/,
   /^added record instances .* owner:/,
+  // Values are encrypted, and their clear text is erased. The facts have them decrypted.
+  /^added record profiles .* owner:/,
+  /^changed record loginKeys \S+ clearUntil:/,
   // A group from before the release history gets one.
   /^added record releases /,
 ];

@@ -9,6 +9,9 @@ import type { AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { factsOfSnapshot, snapshotIn, type Facts, type Item } from "./facts.ts";
 import type { OldCluster } from "./old-cluster.ts";
 import { CRASH_FILE, readStarts } from "./program.ts";
+import { LoginKeyFiles } from "#agent/credentials/database-login-key-files.ts";
+import { valueCipher } from "#agent/credentials/value-cipher.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 type Fact = readonly [subject: string, value: string];
 
@@ -82,9 +85,13 @@ async function listFiles({ root }: OldCluster): Promise<Fact[]> {
   return facts;
 }
 
-/** Returns the snapshot of a host's registry. */
+/** Returns the snapshot of a host's registry, with the workloads' values decrypted. */
 export async function readSnapshot(host: AgentProcess): Promise<string> {
-  return snapshotIn((await host.get("/muster/v1/backup")).text);
+  const snapshot = snapshotIn((await host.get("/muster/v1/backup")).text);
+  const files = new LoginKeyFiles(join(host.dir, "login-keys"), { log: new RecordingLog() });
+  await files.read();
+  const { decrypt } = valueCipher({ active: () => null, byId: (id) => files.keys.get(id) });
+  return snapshot.replaceAll(/"\\u0000[\w.-]+"/g, (json) => JSON.stringify(decrypt(JSON.parse(json))));
 }
 
 /** The API's lists: the path, the key of the list in the response, and the compared fields. */

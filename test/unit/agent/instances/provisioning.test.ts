@@ -18,7 +18,7 @@ const state = {
   groupNodes: new Map(),
   profiles: new Map(),
   members: new Map([["moved", { addrIndex: 9 }]]),
-  images: new Map([["web+1", {}]]),
+  images: new Map([["web+1", { definition: {} }]]),
 } as unknown as RegistryState;
 const registry = { state, readBarrier: () => expect.unreachable() };
 const environment = new EnvironmentResolver({
