@@ -2,7 +2,7 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import S3rver from "@20minutes/s3rver";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import { openStores } from "#agent/cluster/store/open-stores.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
@@ -124,7 +124,7 @@ beforeAll(async () => {
     muster users create ci --role deployer --instances other --new-password-file password
     muster run nightly >/dev/null 2>&1 || true
     muster instances snapshot worker; muster databases backup shop`);
-  plant("login token", (await typed("muster users tokens create eve")).trim());
+  plant("login token", (await typed("muster users tokens create eve --note test")).trim());
   plant("join token", (await typed("muster token create")).trim());
   const { password } = JSON.parse(await typed("muster databases show shop --json")) as DatabaseAccess;
   plant("database's password", password ?? expect.fail("the database has no password"));
@@ -133,7 +133,7 @@ beforeAll(async () => {
   for (const name of ["three", "four"]) {
     const before = saves();
     await typed(`echo ${plant(`secret ${name}`)} | muster secrets set ${name}`);
-    await expect.poll(saves, LONG).toBeGreaterThan(before);
+    await vi.waitUntil(() => saves() > before, LONG);
   }
 }, 600_000);
 afterAll(() => stack.disposeAsync());
@@ -150,7 +150,8 @@ async function readablePaths(): Promise<readonly string[]> {
   const uuids = (await Promise.all(lists)).flatMap(({ text }) => text.match(/(?<="id": ?")[\w-]+/g) ?? []);
   const numbers = Array.from({ length: 15 }, (_, at) => String(at + 1));
   const ids = [...uuids, ...numbers, "worker", "web", "boxes", "nightly", "vm", "shop", "one", agent.name];
-  const ending = routes.filter((route) => !/(?:stream|watch|wait)$/.test(route));
+  // The two streams never end. They carry only the IDs of changed records, and the responses of other routes.
+  const ending = routes.filter((route) => !/^\/muster\/v1\/(?:events|live)$/.test(route));
   return [...new Set(ending.flatMap((route) => ids.map((id) => route.replaceAll(/\{\w+\}/g, id))))];
 }
 
@@ -215,7 +216,7 @@ test(
       expect.arrayContaining([
         "eve /muster/v1/instances/worker",
         "eve /muster/v1/elastic-clusters/web/releases",
-        "eve /muster/v1/events",
+        "eve /muster/v1/event-log",
         "eve /muster/v1/metrics",
         "eve /2/jobs?bulk=1",
         "ci /muster/v1/instances",
