@@ -52,17 +52,10 @@ export function provisioningOf(
 ): Provisioning {
   return {
     async provide(instance, signal) {
-      await awaitKey?.();
       const stored = { ...instance, params: paramsOf(registry.state, instance) };
-      const {
-        uuid,
-        system: image,
-        kind,
-        env,
-        params,
-        files = {},
-        command = [],
-      } = requireValues(stored, cipher);
+      if (valuesOf(stored).size > 0) await awaitKey?.();
+      const { env, params, files = {} } = requireValues(stored, cipher);
+      const { uuid, system: image, kind, command = [] } = instance;
       const isOwn = host.systems.some((one) => one.name === image && one.kind === kind);
       const isStored = !isOwn && registry.state.images.has(image);
       if (command.length > 0 && !isStored)

@@ -277,7 +277,8 @@ export class InstanceBackups implements AsyncDisposable {
     const staged = await whileSpaceLasts(home, signal, async (guarded) => {
       const options = { signal: guarded, appendLog, addNote, onProgress: progressLogger(clock, appendLog) };
       // An encrypted backup must not depend on the login keys, and any other must not reveal the values.
-      const saved = keys === null ? subject : decryptValues(subject, this.#deps.cipher);
+      const saved =
+        keys === null ? subject : { ...subject, instance: decryptValues(instance, this.#deps.cipher) };
       const { files, ...contents } = await this.#capture(saved, directory, options, whileUndisturbed);
       const plain: NewBackup<InstanceBackup> = { directory, files, manifest: { ...origin, ...contents } };
       return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, guarded);

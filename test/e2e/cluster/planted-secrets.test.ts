@@ -216,7 +216,7 @@ test(
       expect.arrayContaining([
         "eve /muster/v1/instances/worker",
         "eve /muster/v1/elastic-clusters/web/releases",
-        "eve /muster/v1/event-log",
+        "eve /muster/v1/events/recent",
         "eve /muster/v1/metrics",
         "eve /2/jobs?bulk=1",
         "ci /muster/v1/instances",

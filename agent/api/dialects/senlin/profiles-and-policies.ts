@@ -92,11 +92,9 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
         },
         writeContext(request),
       );
-      return reply
-        .code(201)
-        .send({
-          profile: toProfile(queries.registry, redactProfile(request, cipher, requireProfile(own.id))),
-        });
+      return reply.code(201).send({
+        profile: toProfile(queries.registry, redactProfile(request, cipher, requireProfile(own.id))),
+      });
     });
 
   route("POST /profiles/validate", WRITE)
