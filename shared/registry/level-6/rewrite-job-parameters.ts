@@ -9,7 +9,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 /** Masks the instances' parameters that jobs have recorded, and has each host erase them from its store. */
 export function rewriteJobParameters(state: RegistryState, { index }: EntryContext): Touched[] {
   const touched: Touched[] = [];
-  for (const job of [...state.jobs.values()]) {
+  for (const job of state.jobs.values()) {
     const ops = job.ops.map(maskedOperation);
     if (canonicalJson(ops) !== canonicalJson(job.ops)) putJob({ state, touched }, { ...job, ops });
   }

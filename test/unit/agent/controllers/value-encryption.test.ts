@@ -15,6 +15,7 @@ import { ownsProfile } from "#shared/registry/queries/reconciled-groups.ts";
 import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { clusterWith, openLogins, plan } from "#test/support/instances/planned-clusters.ts";
+import type { Manifest } from "#shared/contract/manifest.ts";
 
 const valuesFor = (name: string) => ({
   image: "box",
@@ -62,7 +63,7 @@ function encryptAll(view: ClusterView, { id }: LoginKey): Command[] {
 }
 
 const exported = (view: ClusterView, cipher: ValueCipher, showsSecrets = true) =>
-  exportManifest(view, { showsSecrets, openLogins, cipher }).manifest;
+  exportManifest(view, { showsSecrets, openLogins, cipher }).manifest as Manifest;
 
 test("a manifest's values enter neither the registry, nor the job, nor the plan in clear text", () => {
   const draft = apply(clusterUnder(cipherFor(first.id)), manifestOf("third"), cipherFor(first.id));
