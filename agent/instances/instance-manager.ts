@@ -170,6 +170,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly consoles: Consoles;
   readonly usages: Usages;
   readonly insideChecks: InsideChecks;
+  readonly redact: Provisioning["redact"];
   readonly backups: InstanceBackups;
   readonly retainedFiles: MeshRetainedFiles;
   readonly #deps: Deps;
@@ -278,6 +279,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#drivers = hostDrivers.drivers;
     this.#provisioning = provisioningOf({ ...deps, whyNoBalancer: () => this.#whyNoBalancer() }, hostDrivers);
     const { provide, redact } = this.#provisioning;
+    this.redact = redact;
     this.insideChecks = insideChecksOf({ registry, redact, drivers: hostDrivers });
     this.#osInstaller = new OsInstaller({ ...deps, self }, hostDrivers.definitions);
     const { vm: driver } = hostDrivers.drivers;

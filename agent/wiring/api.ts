@@ -219,7 +219,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly notifications: Notifications;
   readonly agentLogs: AgentLogs;
   readonly metricHistory: RecentHistory;
-  readonly instances: Pick<InstanceManager, "consoles" | "usages" | "backups" | "retainedFiles">;
+  readonly instances: Pick<InstanceManager, "consoles" | "usages" | "redact" | "backups" | "retainedFiles">;
   readonly imageFiles: ImageFiles;
   readonly storeIncarnations: IncarnationListing;
   readonly leftovers: LeftoverListing;
@@ -264,6 +264,7 @@ function buildServer(
       metricHistory: served.metricHistory,
       consoles: instances.consoles,
       usages: instances.usages,
+      redact: instances.redact,
       instanceBackups: instances.backups.mesh,
       retainedFiles: instances.retainedFiles,
       leftovers: served.leftovers,

@@ -66,6 +66,9 @@ export const LogQuery = Type.Object({
         "For an instance that still runs after its release has failed: end the log at that failure. Since 0.6.0.",
     }),
   ),
+  masked: Type.Optional(
+    Type.Boolean({ description: "For an instance: mask its secrets and values in the log. Since 0.7.0." }),
+  ),
   cursor: Type.Optional(Type.String({ maxLength: 512, pattern: "^\\d+:[\\w=;.]*$" })),
 });
 

@@ -18,6 +18,8 @@ import { defineRoutes, orDeployer, READ_LOGS } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { reachOf, type Reach } from "#agent/api/http/caller-reach.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 type LogSource = {
   readonly kind: WorkloadLogQuery["kind"] | "agent";
@@ -29,7 +31,7 @@ type LogSource = {
 
 /** Serves database, instance and agent logs through any agent. Logs may hold secrets, so only administrators read them, and deployers those of their own instances. */
 export const logRoutes = defineRoutes("Diagnostics", (route, deps) => {
-  const { queries, diagnostics, agentLogs } = deps;
+  const { queries, diagnostics, agentLogs, redact = (_instance, output) => output } = deps;
   route("GET /logs/:name", orDeployer(READ_LOGS))
     .describe("readLog", "Get the log of a database, an instance or an agent")
     .with({ pathParams: { name: "Name or UUID of a database, an instance or a host." } })
@@ -45,9 +47,26 @@ export const logRoutes = defineRoutes("Diagnostics", (route, deps) => {
           ? agentLogs?.read(member.peer, range)
           : diagnostics.logs(member.peer, { kind, uuid, ...range, ...(query.kept && { prefersKept: true }) }),
       );
-      return { kind, host: member.name, ...chunk, ...(keptAt !== undefined && { removed_at_ms: keptAt }) };
+      const specs = query.masked ? specsOf(queries, uuid) : [];
+      const text = specs.reduce((output, spec) => redact(spec, output), chunk.text);
+      return {
+        kind,
+        host: member.name,
+        ...chunk,
+        text,
+        ...(keptAt !== undefined && { removed_at_ms: keptAt }),
+      };
     });
 });
+
+/** Returns what an instance runs, and the releases in which it has failed, which outlast its record. */
+function specsOf({ registry }: Queries, uuid: string): Partial<Instance>[] {
+  const failed = [...registry.releases.values()].filter(
+    ({ failedInstance }) => failedInstance?.uuid === uuid,
+  );
+  const specs = [registry.instances.get(uuid), ...failed.map(({ profile }) => profile.spec["properties"])];
+  return specs.filter(isRecord);
+}
 
 /** Reads a part of a log. A cursor names the host that issued it and is ignored on any other, since workloads can move. */
 export async function readHostLog(

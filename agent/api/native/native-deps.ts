@@ -18,6 +18,7 @@ import type { ClusterSettings } from "#agent/ports/settings.ts";
 import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
 import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 import type { LeftoverListing } from "#agent/ports/leftovers.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
 export interface NativeDeps extends ApiDeps {
   /** The cluster's incarnation as this agent has it on disk; null before it is in a cluster. */
@@ -51,6 +52,8 @@ export interface NativeDeps extends ApiDeps {
   readonly notifications?: Notifications;
   /** Reads the agents' logs. If absent, the API returns them empty. */
   readonly agentLogs?: AgentLogs;
+  /** Masks the secrets and values of any host's instance in its output. */
+  readonly redact?: (instance: Partial<Instance>, output: string) => string;
   /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */
   readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;
 }

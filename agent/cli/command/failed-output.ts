@@ -24,6 +24,8 @@ export async function printFailedOutput(target: Target, job: Job): Promise<void>
       host: host ?? undefined,
       lines: SHOWN.lines,
       kept: release !== null,
+      // This ends up in pipelines' logs.
+      masked: true,
     } as const;
     const text = await callApi(target, "GET /logs/:name", { name: uuid, query }).then(
       (chunk) => describeOutput(name, chunk.text),

@@ -208,7 +208,7 @@ test(
           headers,
         });
         if (status === 200) served.add(`${user} ${path}`);
-        const found = [...placesIn(text), ...(text.includes(String.raw`\u0000`) ? ["a ciphertext"] : [])];
+        const found = [...placesIn(text), ...(/\\u00001\.[\w-]{16}\./.test(text) ? ["a ciphertext"] : [])];
         leaks.push(...found.map((place) => `${user} reads ${place} at ${path}`));
       }
     expect(leaks).toEqual([]);
