@@ -127,7 +127,7 @@ export const withoutEncrypted = <T extends object>(workload: T): T =>
 
 /**
  * Encrypts the values that a user has given. One that is unchanged keeps its `stored` form, so that a new key causes no
- * release. Any other ciphertext counts as text, so that nobody can have another workload's value decrypted.
+ * release. Any other ciphertext counts as text, so that no user can have another workload's value decrypted.
  */
 export function encryptValues<T extends object>(given: T, cipher: ValueCipher, stored: object = {}): T {
   const former = valuesOf(stored);

@@ -1,6 +1,6 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { maskedOperation } from "#shared/registry/queries/masked-operations.ts";
-import { markClearText } from "#shared/registry/reducers/database-login-encryption.ts";
+import { markClearText } from "#shared/registry/reducers/clear-text.ts";
 import type { EntryContext } from "#shared/registry/reducers/define-command.ts";
 import { putJob } from "#shared/registry/reducers/job-queue.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";

@@ -8,6 +8,7 @@ import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-t
 import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { markClearText } from "./clear-text.ts";
 
 /** Activates a login encryption key. The leader submits this once the members as of index `as_of` have it on disk. */
 const useKey = rule(
@@ -45,14 +46,6 @@ const encryptLogins = rule(
     return { ...done(result.wereClear ? markClearText(state, index) : []), rewritten: result.rewritten };
   },
 );
-
-/** Records that the log up to `index` holds secrets in clear text, which each host then erases from its store. */
-export function markClearText(state: RegistryState, index: number): Touched[] {
-  const existing = loginKeyOf(state);
-  if (existing === null) return [];
-  state.loginKeys.set(existing.id, { ...existing, clearUntil: index });
-  return [recordSet("loginKeys", existing.id)];
-}
 
 interface RewriteResult {
   readonly rewritten: readonly Touched[];

@@ -7,7 +7,7 @@ import { mapStoredValues, VALUE_TOPICS } from "#shared/registry/queries/stored-v
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { Count, Id } from "#shared/registry/records/shared-field-schemas.ts";
 import { recordsOf } from "#shared/registry/tables.ts";
-import { markClearText } from "./database-login-encryption.ts";
+import { markClearText } from "./clear-text.ts";
 import { rule } from "./define-command.ts";
 import { done, recordSet, type Touched } from "./result-types.ts";
 
