@@ -45,6 +45,10 @@ function oomProperties(unit: string): readonly string[] {
 /** Sandboxing applied to every unit of a workload or of the agent's own processes; see systemd.exec(5). */
 const BASE_PROPERTIES = [
   "PrivateTmp=yes",
+  // PrivateIPC= covers neither /dev/shm nor the host's mount of its message queues. mq_open(3) needs no mount.
+  "PrivateIPC=yes",
+  "TemporaryFileSystem=/dev/shm:mode=1777,nosuid,nodev",
+  "InaccessiblePaths=-/dev/mqueue",
   "ProtectControlGroups=yes",
   "ProtectKernelModules=yes",
   "RestrictRealtime=yes",
