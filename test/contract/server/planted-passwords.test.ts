@@ -12,7 +12,13 @@ const SECRET = "hunter2";
 const OPERATOR = basic("otto", "operates");
 const JDBC = `jdbc:postgresql://db/shop?user=shop&password=${SECRET}`;
 const command = ["app", "--password", SECRET, `--db=postgres://shop:${SECRET}/x@db/shop`];
-const values = { JDBC, DSN: `host=db password=${SECRET}`, OPTS: `-v --token ${SECRET}`, DB_PASS: SECRET };
+const values = {
+  JDBC,
+  DSN: `host=db password=${SECRET}`,
+  OPTS: `-v --token ${SECRET}`,
+  DB_PASS: SECRET,
+  SALT: SECRET,
+};
 const kernel_args = `quiet root_password=${SECRET}`;
 const workload = { image: "app", command, env: values, params: values };
 const file = { url: `https://example.com/disk?token=${SECRET}`, checksum: "a".repeat(64) };
