@@ -11,11 +11,14 @@ const RETRY_AFTER_MS_MAX = 7 * 86_400_000;
 export class CaRefusal extends Error {
   readonly status: number;
   readonly retryAfter: number;
+  /** See `problemTypeOf`. */
+  readonly type: string | null;
 
   constructor(status: number, problem: unknown, retryAfter: number) {
     super(describeProblem(problem) ?? `the CA responded with HTTP ${status}`);
     this.status = status;
     this.retryAfter = retryAfter;
+    this.type = problemTypeOf(problem);
   }
 
   /** Whether the CA would refuse the same request again. */
@@ -43,9 +46,9 @@ export function parseRetryAfter(header: string | undefined, now: number): number
 }
 
 /** The CA's text is untrusted, and goes into the registry, logs and terminals. */
-export function failureOf(error: unknown, hasOrderEnded = false): AcmeFailure {
+export function failureOf(error: unknown, isFinal = false): AcmeFailure {
   const text = escapeControls(errorMessage(error).replaceAll(/\s+/g, " ").trim());
   const reason = text.length > ACME_REASON_CHARS_MAX ? `${text.slice(0, ACME_REASON_CHARS_MAX - 1)}…` : text;
   const retryAfter = error instanceof CaRefusal ? error.retryAfter : 0;
-  return { reason: reason.toWellFormed(), retryAfter, hasOrderEnded };
+  return { reason: reason.toWellFormed(), retryAfter, isFinal };
 }

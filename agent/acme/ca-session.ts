@@ -1,13 +1,15 @@
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import acme from "acme-client";
 
-import type { AcmeFailure, AcmeLogin, PlacedOrder } from "#agent/ports/acme.ts";
+import type { AcmeFailure, AcmeLogin, NewOrder, PlacedOrder } from "#agent/ports/acme.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { isRecord, tryParseJson } from "#shared/lib/json.ts";
 import { ACME_URL_CHARS_MAX } from "#shared/registry/limits.ts";
 import { CaRefusal, describeProblem, failureOf, parseRetryAfter, problemTypeOf } from "./ca-problems.ts";
 import { requestFromCa, type CaTrust } from "./ca-requests.ts";
+import { renewalIdOf, renewalInfoUrlOf } from "./renewal-info.ts";
 
 const UNFINISHED: ReadonlySet<string> = new Set(["pending", "ready", "processing"]);
 const POLL_MS_MIN = 500;
@@ -17,6 +19,20 @@ const ORDER_WAIT_MS_MAX = 60_000;
 const CHAIN_CHARS_MAX = 32 * 1024;
 /** RFC 5280, appendix A. */
 const COMMON_NAME_CHARS_MAX = 64;
+/** The reason for a revocation (RFC 5280, section 5.3.1). */
+const KEY_COMPROMISE = 1;
+
+/** The library's lower layer, which alone can sign a request with a key that has no account. */
+interface ClientWithApi {
+  readonly api: {
+    apiResourceRequest(
+      name: string,
+      body: object,
+      statuses: number[],
+      signing: { includeJwsKid: false },
+    ): Promise<unknown>;
+  };
+}
 
 /** One conversation with a CA. The library's transport is global, so a process has only one. */
 export class CaSession {
@@ -30,11 +46,44 @@ export class CaSession {
     this.#login = login;
     this.#trust = { directory: login.directory, roots };
     this.#client = new acme.Client({ directoryUrl: login.directory, accountKey: login.accountKey });
+    // The library's own transport retries for as long as the CA asks, and its errors lack type and `Retry-After`.
+    acme.axios.defaults.adapter = async (config) => ({ ...(await this.#send(config)), config });
   }
 
-  async placeOrder(name: string): Promise<{ readonly url: string }> {
+  /** Signs with the certificate's own key, which proves the compromise, and works after the account has changed. */
+  static revoke({ directory, roots }: CaTrust, pem: string): Promise<AcmeFailure | null> {
+    const accountKey = createPrivateKey(pem).export({ type: "pkcs8", format: "pem" }).toString();
+    const { api } = new CaSession({ directory, email: null, accountKey }, roots)
+      .#client as unknown as ClientWithApi;
+    const body = { certificate: new X509Certificate(pem).raw.toString("base64url"), reason: KEY_COMPROMISE };
+    return outcomeOf(
+      api.apiResourceRequest("revokeCert", body, [200], { includeJwsKid: false }),
+      "alreadyRevoked",
+    );
+  }
+
+  /** The CA refuses every request of a deactivated account as unauthorized (RFC 8555, section 7.3.6). */
+  deactivateAccount(): Promise<AcmeFailure | null> {
+    const found = this.#client.createAccount({ onlyReturnExisting: true });
+    return outcomeOf(
+      found.then(() => this.#client.updateAccount({ status: "deactivated" })),
+      "unauthorized",
+    );
+  }
+
+  async placeOrder({ name, replaces: chain }: NewOrder): Promise<{ readonly url: string }> {
     await this.#logIn();
-    const { url } = await this.#client.createOrder({ identifiers: [{ type: "dns", value: name }] });
+    const order = { identifiers: [{ type: "dns", value: name }] };
+    const replaces =
+      chain === null || (await renewalInfoUrlOf(this.#trust)) === null ? null : renewalIdOf(chain);
+    const { url } = await this.#client
+      .createOrder({ ...order, ...(replaces !== null && { replaces }) })
+      .catch((error: unknown) => {
+        // The CA refuses the replacement of another account's certificate, or of one that an earlier order has replaced.
+        const isRefused = error instanceof CaRefusal && error.status !== 429 && error.retryAfter === 0;
+        if (replaces === null || !isRefused) throw error;
+        return this.#client.createOrder(order);
+      });
     if (url.length > ACME_URL_CHARS_MAX) throw new Error("the URL of the CA's order is too long");
     return { url };
   }
@@ -54,8 +103,6 @@ export class CaSession {
 
   /** Registers the account, or finds it by its key and updates its contact. */
   async #logIn(): Promise<void> {
-    // The library's own transport retries for as long as the CA asks, and its errors lack type and `Retry-After`.
-    acme.axios.defaults.adapter = async (config) => ({ ...(await this.#send(config)), config });
     const { email } = this.#login;
     const contact = email === null ? [] : [`mailto:${email}`];
     await this.#client.createAccount({ termsOfServiceAgreed: true, contact });
@@ -69,7 +116,8 @@ export class CaSession {
     // The library repeats a request with a fresh nonce a few times.
     if (status >= 300 && problemTypeOf(json) !== "badNonce")
       throw new CaRefusal(status, json, this.#retryAfter);
-    if (method !== "head" && !isRecord(json) && !text.includes("-----BEGIN CERTIFICATE-----"))
+    // The responses with a nonce or to a revocation are empty.
+    if (text !== "" && !isRecord(json) && !text.includes("-----BEGIN CERTIFICATE-----"))
       throw new Error(`the response from ${url} is not ACME`);
     const { location = "", "replay-nonce": nonce = "" } = headers;
     return { status, statusText: "", headers: { location, "replay-nonce": nonce }, data: text };
@@ -134,5 +182,16 @@ export class CaSession {
   async #authorizationOf(order: acme.Order): Promise<acme.Authorization | undefined> {
     const authorizations = order.authorizations.slice(0, 1);
     return (await this.#client.getAuthorizations({ ...order, authorizations }))[0];
+  }
+}
+
+/** `repeated` is the problem that the CA reports if an earlier request has already succeeded. */
+async function outcomeOf(request: Promise<unknown>, repeated: string): Promise<AcmeFailure | null> {
+  try {
+    await request;
+    return null;
+  } catch (error) {
+    if (!(error instanceof CaRefusal)) return failureOf(error);
+    return error.type === repeated ? null : failureOf(error, error.isFinal && error.type !== "badNonce");
   }
 }

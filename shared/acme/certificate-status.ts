@@ -14,7 +14,7 @@ export type SecretExpiry = (secret: Secret) => number | null;
 
 /** What keeps the cluster from getting a certificate that is due. */
 interface Obstacle {
-  readonly kind: "terms" | "limit" | "challenge" | "failure";
+  readonly kind: "terms" | "account" | "limit" | "challenge" | "failure";
   readonly reason: string;
 }
 
@@ -30,7 +30,14 @@ export interface SiteCertificateStatus {
   readonly dueAt?: number;
   readonly nextAttemptAt?: number;
   readonly obstacle?: Obstacle;
+  /** Whether its replacement has been requested. */
+  readonly isRenewing?: boolean;
+  /** What a replacement after a leak has left undone. */
+  readonly warnings?: readonly string[];
 }
+
+/** How long Let's Encrypt remembers that an account has validated a name. */
+const AUTHORIZATION_MS = 30 * 86_400_000;
 
 /** Describes the certificate of each host name of the sites. */
 export function certificateStatusesOf(
@@ -64,9 +71,21 @@ function acmeStatus({ registry }: ClusterView, name: string, now: number, common
   const { directory } = acmeSettingsOf(registry);
   const issued = readableCertificateOf(record);
   const dueAt = issued === undefined ? record.changedAt : renewalTimeOf(issued);
-  const status = { expiresAt: issued?.expiresAt ?? null, dueAt };
+  const { ordersRefilledAt = 0, deactivationFailure: active } = acmeAccountOf(registry) ?? {};
+  const { revocationFailure: valid } = record.issued ?? {};
+  const warnings = [
+    ...(valid === undefined ? [] : [`the former certificate could not be revoked: ${valid}`]),
+    ...(active === undefined || now > active.at + AUTHORIZATION_MS
+      ? []
+      : [`the former account could not be deactivated: ${active.reason}`]),
+  ];
+  const status = {
+    expiresAt: issued?.expiresAt ?? null,
+    dueAt,
+    isRenewing: record.issued?.replacement !== undefined,
+    warnings,
+  };
   if (common !== undefined && dueTimeOf(record, directory) <= now) return { ...status, obstacle: common };
-  const { ordersRefilledAt = 0 } = acmeAccountOf(registry) ?? {};
   const obstacle: Obstacle | undefined = record.failure && { kind: "failure", reason: record.failure.reason };
   const nextAt = Math.max(now, nextAttemptAt(record, { directory, ordersRefilledAt }));
   return { ...status, nextAttemptAt: nextAt, ...(obstacle && { obstacle }) };
@@ -76,6 +95,9 @@ function commonObstacle(view: ClusterView): Obstacle | undefined {
   const settings = acmeSettingsOf(view.registry);
   if (!settings.acceptsTerms)
     return { kind: "terms", reason: `the terms of service of ${describeCa(settings)} are not accepted` };
+  const failure = acmeAccountOf(view.registry)?.leak?.failure;
+  if (failure !== undefined)
+    return { kind: "account", reason: `the former account is not deactivated yet: ${failure}` };
   const reason = whyNoChallenges(challengeHostsOf(view));
   return reason === null ? undefined : { kind: "challenge", reason };
 }

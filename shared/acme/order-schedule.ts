@@ -1,4 +1,5 @@
 import { nextTokenAt } from "#shared/lib/rate-limit-schedule.ts";
+import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 import { ORDER_LIMIT, VALIDATION_LIMIT } from "#shared/registry/limits.ts";
 import type { AcmeAccount, SiteCertificate } from "#shared/registry/records/site-certificate.ts";
 
@@ -14,21 +15,30 @@ const SHORT_LIFE_MS = 10 * DAY_MS;
 /** The pauses after consecutive failures. Let's Encrypt never suspends a name that fails once a day. */
 const PAUSES_MS = [1, 5, 15, 45, 120, 240, 480, 960].map((minutes) => minutes * MINUTE_MS);
 const PAUSE_MS_MIN = 5000;
+/** A CA that wants every certificate renewed at once gets no more than one order in this time. */
+const SUGGESTED_AGE_MS_MIN = 60 * MINUTE_MS;
+/** Whatever the CA suggests, the rest of a certificate's life remains to repair a failure. */
+const SUGGESTED_SHARE_MAX = 0.9;
 
 /** The life counts from when the cluster got the certificate, since CAs backdate its start. */
-export function renewalTimeOf({ obtainedAt, expiresAt }: Issued): number {
+export function renewalTimeOf({ obtainedAt, expiresAt, window, replacement }: Issued): number {
+  if (replacement !== undefined) return replacement.at;
   const lifeMs = expiresAt - obtainedAt;
-  return Math.round(obtainedAt + lifeMs * (lifeMs < SHORT_LIFE_MS ? 1 / 2 : 2 / 3));
+  if (window === undefined) return Math.round(obtainedAt + lifeMs * (lifeMs < SHORT_LIFE_MS ? 1 / 2 : 2 / 3));
+  // Any point of the window will do, as long as it differs between certificates, and not between leaders.
+  const chosen = window.start + (fnv1a52(String(obtainedAt)) % (window.end - window.start));
+  const earliest = Math.max(window.at, obtainedAt + Math.min(SUGGESTED_AGE_MS_MIN, lifeMs / 2));
+  return Math.round(Math.min(Math.max(chosen, earliest), obtainedAt + lifeMs * SUGGESTED_SHARE_MAX));
 }
 
 export function readableCertificateOf({ issued, isKeyLost }: SiteCertificate): Issued | undefined {
   return isKeyLost === true ? undefined : issued;
 }
 
-/** Returns from when a name needs a new certificate from the CA at `directory`; 0 if it has none from there. */
+/** Returns from when a name needs a new certificate from the CA at `directory`; 0 if it has none from there, or its replacement is requested. */
 export function dueTimeOf(record: SiteCertificate, directory: string): number {
   const issued = readableCertificateOf(record);
-  return issued?.directory === directory ? renewalTimeOf(issued) : 0;
+  return issued?.directory === directory && issued.replacement === undefined ? renewalTimeOf(issued) : 0;
 }
 
 /** Returns the earliest time of the next attempt. The limits apply to new orders, not to resuming one. */

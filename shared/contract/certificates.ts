@@ -13,7 +13,25 @@ export const SiteCertificate = Type.Object({
     Type.Number({ description: "When the certificate is next ordered or renewed." }),
   ),
   problem: Nullable(Type.String({ description: "Why a certificate that is due has not been obtained." })),
+  is_renewing: Type.Boolean({ description: "Whether a replacement is requested, and not finished yet." }),
+  warnings: Type.Array(Type.String(), {
+    description: "What a replacement after a leak could not revoke or deactivate.",
+  }),
 });
 export type SiteCertificate = Static<typeof SiteCertificate>;
 
 export const SiteCertificateList = Type.Object({ certificates: Type.Array(SiteCertificate) });
+
+export const RenewalRequest = Nullable(
+  Type.Object({
+    revoke: Type.Optional(
+      Type.Boolean({
+        description: "Whether to revoke the former certificates for key compromise. Default: true.",
+      }),
+    ),
+  }),
+);
+
+export const RequestedRenewal = Type.Object({
+  names: Type.Array(Type.String(), { description: "The host names whose certificates are affected." }),
+});

@@ -84,6 +84,11 @@ function remedyOf(
       };
     case "challenge":
       return { remedy: "A host needs haproxy, with port 80 free for it. Then check again:", command };
+    case "account":
+      return {
+        remedy: "The leader keeps trying. Make sure that it can reach the CA, and check again:",
+        command,
+      };
     case "limit":
       return { remedy: "Remove sites, or give some a certificate from a secret. To list them:", command };
     case undefined:

@@ -13,6 +13,9 @@ import { freePorts } from "./fleet/free-port.ts";
 // no other DNS server.
 
 export const HAS_PEBBLE = spawnSync("pebble", ["-h"]).error === undefined;
+/** Debian 12's Pebble has no renewal information. The versions that have it name some options differently. */
+export const HAS_RENEWAL_INFO =
+  HAS_PEBBLE && spawnSync("pebble-challtestsrv", ["-h"]).stderr.includes("-dnsserver");
 
 interface Options {
   /** An existing directory for Pebble's files. */
@@ -60,9 +63,23 @@ export class Pebble implements AsyncDisposable {
     return this.#output.match(/Issued certificate serial /g)?.length ?? 0;
   }
 
+  /** How many orders have named the certificate that they replace. */
+  get replacements(): number {
+    return this.#output.match(/ is a replacement of /g)?.length ?? 0;
+  }
+
+  /** Returns whether a certificate is `Valid` or `Revoked`, and the code of the reason. */
+  async statusOf(serial: string): Promise<{ readonly Status: string; readonly Reason?: number }> {
+    return JSON.parse(await this.#manage(`cert-status-by-serial/${serial}`));
+  }
+
   /** Returns the root of the issued certificates, which is new at each start. */
-  async root(): Promise<string> {
-    const url = `https://${this.#at("management")}/roots/0`;
+  root(): Promise<string> {
+    return this.#manage("roots/0");
+  }
+
+  async #manage(path: string): Promise<string> {
+    const url = `https://${this.#at("management")}/${path}`;
     return (await requestFromCa({ directory: url, roots: [this.#ca] }, { method: "GET", url })).text;
   }
 
@@ -90,13 +107,14 @@ export class Pebble implements AsyncDisposable {
       privateKey: keyFile,
       httpPort: validates.port,
       certificateValidityPeriod: lifetimeS,
+      profiles: { default: { validityPeriod: lifetimeS } },
     };
     this.#ca = certificate;
     await writeFile(this.caFile, certificate);
     await writeFile(keyFile, key);
     await writeFile(configFile, JSON.stringify({ pebble }));
     this.#spawn("pebble-challtestsrv", {
-      dns01: this.#at("dns"),
+      ...(HAS_RENEWAL_INFO ? { dnsserver: this.#at("dns"), doh: "" } : { dns01: this.#at("dns") }),
       management: this.#at("dnsManagement"),
       defaultIPv4: validates.address,
       // An empty value disables the listener or the record.

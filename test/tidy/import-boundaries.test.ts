@@ -75,6 +75,7 @@ const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] 
   ["agent/controllers/a.ts", "#agent/cluster/registry/registry-node.ts"],
   ["agent/acme/a.ts", "acme-client"],
   ["agent/acme/ca-session.ts", "#agent/controllers/job-planner.ts"],
+  ["agent/acme/renewal-info.ts", "acme-client"],
   ["shared/acme/a.ts", "#shared/issues/rule-types.ts"],
   ["agent/jobs/a.ts", "#agent/cluster/registry/submit.ts"],
   ["agent/databases/a.ts", "#agent/jobs/runner.ts"],

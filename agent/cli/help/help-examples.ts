@@ -121,6 +121,7 @@ muster secrets remove api-key
 
 muster certificates list
 muster certificates retry shop.example.com
+muster certificates renew shop.example.com
 
 muster config set database.backup_path=/mnt/backups
 muster config set log.level=debug --host two

@@ -62,6 +62,11 @@ export function storesEncryptedValues({ level }: Pick<RegistryState, "level">): 
   return level > 6;
 }
 
+/** Whether the registry can store when a CA wants a certificate renewed. */
+export function storesRenewalWindows({ level }: Pick<RegistryState, "level">): boolean {
+  return level > 6;
+}
+
 /** Returns the line for the log of a job that chooses `fast`, if the raise would take that for the former default. */
 export function unstoredChoiceWarnings(state: State, name: string): string[] {
   const text = `the cluster stores fast as a choice only once all hosts are upgraded, and may make ${name} safe then; run \`muster databases change ${name} --durability fast\` after the upgrade`;

@@ -55,11 +55,11 @@ export const inClearText: DecryptLogins = (node) => {
 const NONCE_AND_TAG_BYTES = 28;
 
 /** Returns the size of the login as a JSON string. The cipher adds no padding. */
-function cleartextBytesOf({ sealed }: EncryptedLogin): number {
-  return Math.floor(((sealed.length - sealed.lastIndexOf(".") - 1) * 3) / 4) - NONCE_AND_TAG_BYTES;
+function cleartextBytesOf({ sealed: encrypted }: EncryptedLogin): number {
+  return Math.floor(((encrypted.length - encrypted.lastIndexOf(".") - 1) * 3) / 4) - NONCE_AND_TAG_BYTES;
 }
 
-/** Whether a login is `NAME:`. Its size tells, so a host without the key knows too. */
+/** Whether a login is `NAME:`. That follows from its size, so it needs no key. */
 export function hasEmptyPassword(login: StoredLogin): boolean {
   if (typeof login === "string") return /^[^:]*:$/.test(login);
   const empty = new TextEncoder().encode(JSON.stringify(`${login.name}:`));

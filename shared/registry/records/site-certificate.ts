@@ -17,6 +17,10 @@ export const AcmeAccount = Type.Object({
   ciphertext: Id,
   /** When `ORDER_LIMIT` has all its tokens again. */
   ordersRefilledAt: Count,
+  /** Set once the account is to be deactivated and replaced. `failure` is why the last attempt has failed. */
+  leak: Type.Optional(Type.Object({ failure: Type.Optional(Type.String()) })),
+  /** Why the leaked account before this one could not be deactivated. */
+  deactivationFailure: Type.Optional(Type.Object({ at: Timestamp, reason: Type.String() })),
 });
 export type AcmeAccount = Readonly<Static<typeof AcmeAccount>>;
 
@@ -32,7 +36,18 @@ export const SiteCertificate = Type.Object({
   validationsRefilledAt: Count,
   /** The certificate in use: its chain and its key. */
   issued: Type.Optional(
-    Type.Object({ ciphertext: Id, directory: Id, obtainedAt: Timestamp, expiresAt: Timestamp }),
+    Type.Object({
+      ciphertext: Id,
+      directory: Id,
+      obtainedAt: Timestamp,
+      expiresAt: Timestamp,
+      /** When the CA wants it renewed (RFC 9773), as the leader learned at `at`. */
+      window: Type.Optional(Type.Object({ start: Type.Integer(), end: Type.Integer(), at: Timestamp })),
+      /** Set once it is to be replaced, whatever its age. */
+      replacement: Type.Optional(Type.Object({ at: Timestamp, revokes: Type.Boolean() })),
+      /** Why the certificate before it was not revoked, although that was requested. */
+      revocationFailure: Type.Optional(Type.String()),
+    }),
   ),
   /** Set while no member can decrypt `issued`. It stays until it is replaced, since an operator may restore the key. */
   isKeyLost: Type.Optional(Type.Literal(true)),

@@ -2,6 +2,7 @@ import { Type } from "typebox";
 
 import { byText } from "#shared/lib/canonical-json.ts";
 import { takeToken } from "#shared/lib/rate-limit-schedule.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
 import {
   ACME_REASON_CHARS_MAX,
   ACME_URL_CHARS_MAX,
@@ -11,7 +12,11 @@ import {
 } from "#shared/registry/limits.ts";
 import { acmeAccountOf, challengeThumbprintOf } from "#shared/registry/queries/site-certificates.ts";
 import { Count, Timestamp } from "#shared/registry/records/shared-field-schemas.ts";
-import { ACME_ACCOUNT_ID, type SiteCertificate } from "#shared/registry/records/site-certificate.ts";
+import {
+  ACME_ACCOUNT_ID,
+  type AcmeAccount,
+  type SiteCertificate,
+} from "#shared/registry/records/site-certificate.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { rule } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
@@ -20,6 +25,7 @@ import { Ciphertext } from "./secret.ts";
 const Name = Type.String({ minLength: 1, maxLength: 253 });
 const Names = Type.Array(Name, { maxItems: SITE_CERTIFICATES_MAX });
 const Url = Type.String({ minLength: 1, maxLength: ACME_URL_CHARS_MAX });
+const Reason = Type.String({ maxLength: ACME_REASON_CHARS_MAX });
 /** Load balancers put it into their configuration. */
 const Thumbprint = Type.String({ pattern: "^[\\w-]{43}$" });
 /**
@@ -28,28 +34,94 @@ const Thumbprint = Type.String({ pattern: "^[\\w-]{43}$" });
  */
 const ATTEMPT = { name: Name, attempt: Count, thumbprint: Thumbprint, at: Timestamp };
 
-/** Replaces the account, and discards its orders and failures. Certificates stay in use until they are replaced. */
+/**
+ * Replaces the account, and discards its orders and failures. Certificates stay in use until they are replaced, which a
+ * change of the directory requests for all, even if it is changed back.
+ */
 const setAccount = rule(
   {
     directory: Url,
     thumbprint: Thumbprint,
     ciphertext: Ciphertext,
     instead_of: Type.Union([Thumbprint, Type.Null()]),
+    deactivation_failure: Type.Optional(Reason),
   },
-  (state, { directory, thumbprint, ciphertext, instead_of }) => {
-    if (challengeThumbprintOf(state) !== instead_of)
-      return refuse("precondition_failed", { what: "the ACME account" });
+  (state, { directory, thumbprint, ciphertext, instead_of, deactivation_failure: reason }, { at }) => {
+    if (challengeThumbprintOf(state) !== instead_of) return outdatedAccount();
+    const isMove = acmeAccountOf(state)?.directory !== directory;
     const account = { id: ACME_ACCOUNT_ID, directory, thumbprint, ciphertext, ordersRefilledAt: 0 };
-    state.acmeAccounts.set(account.id, account);
-    const cleared = [...state.siteCertificates.values()]
-      .filter(({ order, failure }) => order !== undefined || failure !== undefined)
-      .toSorted((a, b) => byText(a.name, b.name))
+    const stored = storeAccount(state, {
+      ...account,
+      ...(reason !== undefined && { deactivationFailure: { at, reason } }),
+    });
+    const cleared = recordsOf(state)
+      .filter(
+        ({ order, failure, issued }) => (order ?? failure) !== undefined || (isMove && issued !== undefined),
+      )
       .map(({ order: _order, failure: _failure, ...rest }) =>
-        store(state, { ...rest, validationsRefilledAt: 0 }),
+        store(state, {
+          ...(isMove ? withReplacement(rest, { at, revokes: false }) : rest),
+          validationsRefilledAt: 0,
+        }),
       );
-    return done([recordSet("acmeAccounts", account.id), ...cleared]);
+    return done([stored, ...cleared]);
   },
 );
+
+const recordDeactivationFailure = rule(
+  { thumbprint: Thumbprint, reason: Reason },
+  (state, { thumbprint, reason }) => {
+    const account = acmeAccountOf(state);
+    if (account?.thumbprint !== thumbprint || account.leak === undefined) return outdatedAccount();
+    return done([storeAccount(state, { ...account, leak: { failure: reason } })]);
+  },
+);
+
+/**
+ * Requests a new key for a name, or without one for the account and all names. An unfinished order is discarded, since
+ * its key may have leaked too. A repeated request only ends the pause after a failure.
+ */
+const requestRenewal = rule(
+  { name: Type.Union([Name, Type.Null()]), revokes: Type.Boolean() },
+  (state, { name, revokes }, { at }) => {
+    const records = recordsOf(state).filter((record) => name === null || record.name === name);
+    if (name !== null && records.length === 0)
+      return refuse("not_found", { what: `a certificate by ACME for ${name}` });
+    const touched = records.map((record) => {
+      const { order: _order, ...rest } = record;
+      const { replacement } = record.issued ?? {};
+      const isRepeated = replacement !== undefined && (replacement.revokes || !revokes);
+      const requested = isRepeated
+        ? record
+        : { ...withReplacement(rest, { at, revokes }), attempt: record.attempt + 1 };
+      const { failure } = record;
+      return store(state, {
+        ...requested,
+        ...(failure && { failure: { ...failure, isRetryRequested: true } }),
+      });
+    });
+    const account = name === null ? acmeAccountOf(state) : null;
+    return done(account === null ? touched : [storeAccount(state, { leak: {}, ...account }), ...touched]);
+  },
+);
+
+/** Records the CA's renewal window, unless the certificate has been replaced meanwhile. */
+const recordWindow = rule(
+  { name: Name, obtained_at: Timestamp, start: Type.Integer(), end: Type.Integer(), at: Timestamp },
+  (state, { name, obtained_at, start, end, at }) => {
+    const record = state.siteCertificates.get(name);
+    if (record?.issued?.obtainedAt !== obtained_at || start >= end) return done([]);
+    return done([store(state, { ...record, issued: { ...record.issued, window: { start, end, at } } })]);
+  },
+);
+
+/** Discards the revoked certificate of a name without a site. */
+const recordRevocation = rule(ATTEMPT, (state, attempt) => {
+  const record = currentAttempt(state, attempt)?.record;
+  if (record === undefined) return outdated(attempt);
+  const { issued: _issued, failure: _failure, isKeyLost: _isKeyLost, ...rest } = record;
+  return done([store(state, { ...rest, attempt: rest.attempt + 1 })]);
+});
 
 /** Records which names sites need. It adds no more than the table has room for. */
 const trackNames = rule(
@@ -89,15 +161,14 @@ const recordOrder = rule(
     const { account, record } = currentAttempt(state, attempt) ?? {};
     if (account === undefined || record === undefined || record.order !== undefined) return outdated(attempt);
     const ordersRefilledAt = takeToken(ORDER_LIMIT, account.ordersRefilledAt, at);
-    state.acmeAccounts.set(account.id, { ...account, ordersRefilledAt });
     const ordered = store(state, { ...record, order: { ciphertext, url } });
-    return done([recordSet("acmeAccounts", account.id), ordered]);
+    return done([storeAccount(state, { ...account, ordersRefilledAt }), ordered]);
   },
 );
 
 const recordCertificate = rule(
-  { ...ATTEMPT, ciphertext: Ciphertext, expires_at: Timestamp },
-  (state, { ciphertext, expires_at, at, ...attempt }) => {
+  { ...ATTEMPT, ciphertext: Ciphertext, expires_at: Timestamp, revocation_failure: Type.Optional(Reason) },
+  (state, { ciphertext, expires_at, revocation_failure: revocationFailure, at, ...attempt }) => {
     const current = currentAttempt(state, attempt);
     if (current === null) return outdated(attempt);
     const { order: _order, failure: _failure, isKeyLost: _isKeyLost, ...rest } = current.record;
@@ -106,6 +177,7 @@ const recordCertificate = rule(
       directory: current.account.directory,
       obtainedAt: at,
       expiresAt: expires_at,
+      ...(revocationFailure !== undefined && { revocationFailure }),
     };
     return done([store(state, { ...rest, attempt: rest.attempt + 1, issued })]);
   },
@@ -115,7 +187,7 @@ const recordCertificate = rule(
 const recordFailure = rule(
   {
     ...ATTEMPT,
-    reason: Type.String({ maxLength: ACME_REASON_CHARS_MAX }),
+    reason: Reason,
     retry_after: Count,
     has_order_ended: Type.Boolean(),
   },
@@ -145,10 +217,8 @@ const reencrypt = rule(
   { name: Type.Union([Name, Type.Null()]), from: Ciphertext, to: Ciphertext },
   (state, { name, from, to: ciphertext }) => {
     const account = acmeAccountOf(state);
-    if (name === null && account?.ciphertext === from) {
-      state.acmeAccounts.set(account.id, { ...account, ciphertext });
-      return done([recordSet("acmeAccounts", account.id)]);
-    }
+    if (name === null && account?.ciphertext === from)
+      return done([storeAccount(state, { ...account, ciphertext })]);
     const record = state.siteCertificates.get(name ?? "");
     if (record?.issued?.ciphertext === from)
       return done([store(state, { ...record, issued: { ...record.issued, ciphertext } })]);
@@ -169,6 +239,28 @@ function currentAttempt(
 const outdated = ({ name }: { name: string }) =>
   refuse("precondition_failed", { what: `the certificate of ${name}` });
 
+const outdatedAccount = () => refuse("precondition_failed", { what: "the ACME account" });
+
+function recordsOf({ siteCertificates }: RegistryState): SiteCertificate[] {
+  return [...siteCertificates.values()].toSorted((a, b) => byText(a.name, b.name));
+}
+
+/** A revocation that is already requested stays so. */
+function withReplacement(
+  record: SiteCertificate,
+  replacement: { at: EpochMs; revokes: boolean },
+): SiteCertificate {
+  const { issued } = record;
+  return issued === undefined || issued.replacement?.revokes
+    ? record
+    : { ...record, issued: { ...issued, replacement } };
+}
+
+function storeAccount(state: RegistryState, account: AcmeAccount): Touched {
+  state.acmeAccounts.set(account.id, account);
+  return recordSet("acmeAccounts", account.id);
+}
+
 function store(state: RegistryState, record: SiteCertificate): Touched {
   state.siteCertificates.set(record.name, record);
   return recordSet("siteCertificates", record.name);
@@ -183,4 +275,8 @@ export const siteCertificateRules = {
   "acme.failed": recordFailure,
   "acme.retry": requestRetry,
   "acme.reencrypt": reencrypt,
+  "acme.renew": requestRenewal,
+  "acme.suggested": recordWindow,
+  "acme.revoked": recordRevocation,
+  "acme.deactivation_failed": recordDeactivationFailure,
 };

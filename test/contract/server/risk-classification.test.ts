@@ -14,7 +14,8 @@ const prefixRoutes = (bases: readonly string[], routes: string): string[] =>
 const HARMLESS = [
   ...prefixRoutes(
     ["/muster/v1"],
-    `POST /certificates/:name/retry, POST /notifications/test,
+    `POST /certificates/:name/retry, POST /certificates/:name/renew, POST /certificates/renew,
+     POST /notifications/test,
      POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
      POST /authority/renewal, DELETE /authority/renewal,

@@ -6,6 +6,7 @@ import { connect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import type { SiteCertificate } from "#shared/contract/certificates.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import {
   formCluster,
@@ -123,6 +124,19 @@ describe.runIf(process.getuid?.() === 0 && HAS_PEBBLE)("certificates by ACME", (
       expect(await untilServed(spare, BLOG)).toBe(serial);
       expect(await certificatesAt(spare)).toEqual(before);
       expect(pebble.issued).toBe(2);
+      if (!IS_EXTENDED) return;
+
+      await Promise.all([SHOP, BLOG].map((name) => pebble.resolve(name, spare.address)));
+      const lines = [
+        printed("SITES", "muster certificates renew shop"),
+        printed("SITES", "muster certificates renew --all"),
+      ];
+      for (const line of lines) {
+        const leaked = await untilServed(spare, SHOP);
+        expect(await run(spare, line)).toMatchObject({ code: 0 });
+        await vi.waitFor(async () => expect(await untilServed(spare, SHOP)).not.toBe(leaked), LONG);
+        expect(await pebble.statusOf(leaked)).toMatchObject({ Status: "Revoked" });
+      }
     },
   );
 });

@@ -1,7 +1,9 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
+import { certificateStatusesOf } from "#shared/acme/certificate-status.ts";
 import { dueOrders, mayValidate, needsNewAccount, usableAccountOf } from "#shared/acme/next-orders.ts";
 import { nextAttemptAt, renewalTimeOf } from "#shared/acme/order-schedule.ts";
+import { nextCheckAt, watchedCertificates } from "#shared/acme/renewal-checks.ts";
 import { DEFAULT_DIRECTORY } from "#shared/acme/settings.ts";
 import { trackLostKeys, trackNames, UNUSED_MS_MAX } from "#shared/acme/tracked-names.ts";
 import type { IssueContext } from "#shared/issues/rule-types.ts";
@@ -63,6 +65,101 @@ beforeEach(() => {
   track();
   log.must(setAcme({ accept_terms: "on" }));
   setAccount(ONE);
+});
+
+describe("the CA's renewal window", () => {
+  const suggest = (start: number, end: number) =>
+    log.must({
+      type: "acme.suggested",
+      name: SHOP,
+      obtained_at: epochMs(START),
+      start: START + start,
+      end: START + end,
+      at: epochMs(now),
+    });
+
+  test.each([
+    ["earlier than usual", 20 * DAY, 22 * DAY, 20 * DAY, 22 * DAY],
+    ["later than usual", 70 * DAY, 72 * DAY, 70 * DAY, 72 * DAY],
+    ["in the past, but not in a loop", -2 * HOUR, -HOUR, HOUR, HOUR],
+    ["after the expiry, but in time", 100 * DAY, 101 * DAY, 81 * DAY, 81 * DAY],
+  ])("is followed if it is %s", (_what, start, end, earliest, latest) => {
+    issue(90 * DAY);
+    suggest(start, end);
+    expect(nextAt() - START).toBeGreaterThanOrEqual(earliest);
+    expect(nextAt() - START).toBeLessThanOrEqual(latest);
+  });
+
+  test("applies only to the certificate that was asked about", () => {
+    now += DAY;
+    issue(90 * DAY);
+    suggest(0, HOUR);
+    expect(nextAt()).toBe(now + 60 * DAY);
+  });
+
+  test("is asked for again when the CA says, within six hours", () => {
+    const pauses = [now + 1, now + HOUR, now + 7 * DAY, 0, null].map((at) => nextCheckAt(at, now) - now);
+    expect(pauses).toEqual([MINUTE, HOUR, 6 * HOUR, 6 * HOUR, 30 * MINUTE]);
+  });
+
+  test("is not asked for while the cluster has agents that cannot store it", () => {
+    issue(90 * DAY);
+    const watched = (level: number) => watchedCertificates({ ...log.state, level }, DEFAULT_DIRECTORY, now);
+    expect([watched(6).length, watched(7).length]).toEqual([0, 1]);
+  });
+});
+
+describe("a requested renewal", () => {
+  const renew = (name: string | null, revokes = true) => log.must({ type: "acme.renew", name, revokes });
+  beforeEach(() => void issue(90 * DAY));
+
+  test("is due at once, and accepts no key from before it", () => {
+    log.must(ordering());
+    const late = {
+      type: "acme.issued",
+      ...attempt(),
+      ciphertext: "pem",
+      expires_at: epochMs(now + DAY),
+    } as const;
+    renew(SHOP);
+    expect([recordOf().order, log.apply(late).result?.ok]).toEqual([undefined, false]);
+    expect(dueOrders(log.state, account(), now, NONE)).toEqual([recordOf()]);
+    issue(90 * DAY);
+    expect(nextAt()).toBe(now + 60 * DAY);
+  });
+
+  test("keeps its order and its revocation if it is repeated, or the directory changes", () => {
+    renew(SHOP);
+    log.must(ordering());
+    renew(SHOP, false);
+    expect(recordOf().order).toBeDefined();
+    setAccount(TWO, "https://other/dir");
+    expect(recordOf().issued?.replacement?.revokes).toBe(true);
+  });
+
+  test("of everything orders nothing with the former account, and shows why that is still there", () => {
+    renew(null);
+    expect([usableAccountOf(log.state), needsNewAccount(log.state, () => false)]).toEqual([null, true]);
+    log.must({ type: "acme.deactivation_failed", thumbprint: ONE, reason: "no route" });
+    const statuses = () =>
+      certificateStatusesOf(
+        { registry: log.state, membership: balancingHosts(log.state) },
+        log.state.at,
+        () => null,
+      );
+    expect(statuses()).toMatchObject([{ obstacle: { kind: "account" } }]);
+    const next = { directory: DEFAULT_DIRECTORY, thumbprint: TWO, ciphertext: "account", instead_of: ONE };
+    log.must({ type: "acme.set_account", ...next, deactivation_failure: "unknown key" });
+    expect(statuses()).toMatchObject([
+      { isRenewing: true, warnings: [expect.stringContaining("unknown key")] },
+    ]);
+  });
+
+  test("follows from another directory, even if that is changed back", () => {
+    setAccount(TWO, "https://other/dir");
+    setAccount(ONE);
+    expect(dueOrders(log.state, account(), now, NONE)).toEqual([recordOf()]);
+  });
 });
 
 describe("the schedule", () => {
