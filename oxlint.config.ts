@@ -137,6 +137,7 @@ export const WALLS: Walls = {
   "agent/controllers": PART,
   "agent/acme": [...PART, OUTBOUND],
   "agent/acme/ca-session.ts": [...PART, "acme-client"],
+  "agent/acme/renewal-info.ts": [...PART, "@peculiar/*"],
   "agent/host/supervision": [...PART, ...TYPEBOX, "p-queue"],
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
   ...inOrder("agent/instances", ["definitions", "images", "drivers"], INSTANCES),

@@ -362,7 +362,10 @@ export class ReconcileSteps {
       holdOf(registry.state, current) !== null ||
       current.installed !== instance.installed ||
       current.system !== instance.system ||
-      !isDeepStrictEqual([current.env, current.files], [instance.env, instance.files]) ||
+      !isDeepStrictEqual(
+        [current.env, current.files, current.params],
+        [instance.env, instance.files, instance.params],
+      ) ||
       current.migration !== undefined
     )
       return RECONCILE_AGAIN;

@@ -1066,6 +1066,10 @@ export class RegistryOracle {
       case "acme.failed":
       case "acme.retry":
       case "acme.reencrypt":
+      case "acme.renew":
+      case "acme.suggested":
+      case "acme.revoked":
+      case "acme.deactivation_failed":
         throw new Error("it is checked in test/unit/shared/acme/");
       case "values.encrypt":
         throw new Error("it is checked in test/unit/agent/controllers/value-encryption.test.ts");
