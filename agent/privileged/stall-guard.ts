@@ -7,7 +7,9 @@ export const HEARTBEAT_MS = 1000;
 
 /** Disposing a guard that was not released runs its action. */
 export interface StallGuard extends Disposable {
-  /** Ends the guard. Resolves with false if it has run its action, or was killed. */
+  /** Resolves with true after a release, and with false if the guard has run its action, or was killed. */
+  readonly ended: Promise<boolean>;
+  /** Ends the guard, and returns `ended`. */
   release(): Promise<boolean>;
 }
 
@@ -33,9 +35,11 @@ export function startStallGuard(action: string, args: readonly string[], socket?
     if (input?.writable) input.end(text);
   };
   return {
+    ended: ended.promise,
     release() {
       end("released\n");
-      setTimeout(ended.resolve, STALL_S * 1000, false).unref();
+      // The caller has done what a guard that is still at its action would do.
+      setTimeout(() => guard.kill("SIGKILL"), STALL_S * 1000).unref();
       return ended.promise;
     },
     [Symbol.dispose]: () => end(""),

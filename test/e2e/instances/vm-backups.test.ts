@@ -159,19 +159,23 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
       // The guest's console needs the agent, so the guest writes by itself, and the test reads its disk.
       const write =
         "while pidof hook >/dev/null; do usleep 20000; done; sleep 1; echo thawed-$0 >/mnt/file; sync";
-      await shell.run(`(sh -c 'sleep 2; rm /wait; ${write}' ${signal} &)`);
+      // The guest's shell is its init, and exits when an orphan does.
+      await shell.run(`(sh -c 'sleep 2; rm /wait; ${write}; exec sleep 9999' ${signal} &)`);
       const directory = await directoryOf("vm1");
       if (signal === "SIGKILL") await other.stop(signal);
       else other.signal(signal);
-      await vi.waitFor(
-        () =>
-          execFileSync("sh", ["-c", `head -qc 16M disk-* | grep -aq thawed-${signal}`], { cwd: directory }),
-        SLOW,
-      );
-      if (signal === "SIGKILL") {
-        await typed(`muster jobs cancel ${json.job}`);
-        await other.start();
-      } else other.signal("SIGCONT");
+      const search = `head -qc 16M disk-* | grep -aq thawed-${signal}`;
+      try {
+        await vi.waitFor(() => execFileSync("sh", ["-c", search], { cwd: directory }), {
+          ...SLOW,
+          timeout: 30_000,
+        });
+      } finally {
+        if (signal === "SIGKILL") {
+          await typed(`muster jobs cancel ${json.job}`);
+          await other.start();
+        } else other.signal("SIGCONT");
+      }
       const { status } = await new ClusterGuest("vm1", agents).ended(json.job);
       expect(status).toBe(signal === "SIGKILL" ? "canceled" : "error");
       await vi.waitFor(async () => expect(await backupsOf("vm1")).toEqual(before), SLOW);

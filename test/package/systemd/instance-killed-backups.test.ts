@@ -29,6 +29,7 @@ const MANIFEST = {
       image: "shop",
       entrypoint: writer("container", "/data/count"),
       volumes: { "/data": "1G" },
+      stop_timeout_s: 1,
       backup_interval_h: 0,
     },
     program: { image: "script", disks: ["1G"], backup_interval_h: 0 },

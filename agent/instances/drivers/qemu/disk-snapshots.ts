@@ -140,11 +140,17 @@ export class DiskSnapshots {
   /** Runs `work` with the guest's file systems frozen, if it has a guest agent that can freeze them. */
   async #whileFrozen(
     uuid: string,
-    { signal, addNote }: SnapshotOptions,
+    { signal: given, addNote }: SnapshotOptions,
     work: () => Promise<void>,
   ): Promise<GuestState> {
     using agent = await this.#connectToAgent(uuid);
-    using guard = agent?.guardFreeze();
+    using guard = agent?.guardFreeze(FREEZE_MS_MAX + THAW_MS_MAX);
+    // A guard that has thawed the guest may also have taken the guest agent's responses.
+    const stalled = new AbortController();
+    void guard?.ended.then(
+      (hasHeld) => hasHeld || stalled.abort(new SnapshotInterrupted("the agent has stalled")),
+    );
+    const signal = AbortSignal.any([given, stalled.signal]);
     let mayBeFrozen = false;
     let state: GuestState = "running";
     try {
@@ -171,8 +177,8 @@ export class DiskSnapshots {
     } finally {
       if (mayBeFrozen) await raceAbort(this.#thaw(uuid, agent, THAW_MS_MAX).catch(throwStillFrozen), signal);
     }
-    const hasHeld = await guard?.release();
-    if (state === "frozen" && !hasHeld) throw new SnapshotInterrupted("the agent has stalled");
+    await guard?.release();
+    stalled.signal.throwIfAborted();
     return state;
   }
 
@@ -209,12 +215,12 @@ export class DiskSnapshots {
       );
       return names.includes(FROZEN_MARKER);
     });
-    using agent = mayBeFrozen ? await this.#connectToAgent(uuid) : null;
     try {
+      using agent = mayBeFrozen ? await this.#connectToAgent(uuid) : null;
       if (mayBeFrozen) await this.#thaw(uuid, agent, LATE_THAW_MS_MAX);
       this.#clean.add(uuid);
     } catch {
-      // The guest agent is still busy with the freeze.
+      // The guest agent is still busy with the freeze, or the freeze's guard still has the connection.
     }
   }
 }

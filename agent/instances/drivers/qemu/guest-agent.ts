@@ -8,6 +8,12 @@ import { tryParseJson } from "#shared/lib/json.ts";
 const DELIMITER = "\u00FF";
 const LINE_CHARS_MAX = 65_536;
 const ERROR_CHARS_MAX = 200;
+/**
+ * Sends the requests $1, and waits at most $3 seconds for a response with $2. Without a connection, a guest agent that is
+ * still freezing would block at its response, and never read them. The socket is non-blocking.
+ */
+const THAW_SCRIPT = String.raw`printf '\377%s\n' "$1" >&3; SECONDS=0
+  until grep -qa "$2" <&3 || [ $SECONDS -ge "$3" ]; do sleep 0.2; done`;
 
 interface Response {
   readonly return?: unknown;
@@ -50,13 +56,12 @@ export class GuestAgent implements Disposable {
     throw new GuestAgentRefusal(`the guest agent refused ${command}: ${text}`);
   }
 
-  /**
-   * Has the guest thawed if the agent dies or stalls. The guard shares this connection, because QEMU accepts no second
-   * one, and keeps it open until QEMU has read the command.
-   */
-  guardFreeze(): StallGuard {
-    const thaw = JSON.stringify({ execute: "guest-fsfreeze-thaw" });
-    return startStallGuard(String.raw`printf '\377%s\n' "$1" >&3; sleep 1`, [thaw], this.#socket);
+  /** Has the guest thawed if the agent dies or stalls. The guard shares this connection, because QEMU accepts only one. */
+  guardFreeze(timeoutMs: number): StallGuard {
+    const id = randomInt(2 ** 31);
+    const requests = [{ execute: "guest-fsfreeze-thaw" }, { execute: "guest-sync", arguments: { id } }];
+    const lines = requests.map((one) => JSON.stringify(one)).join("\n");
+    return startStallGuard(THAW_SCRIPT, [lines, String(id), String(timeoutMs / 1000)], this.#socket);
   }
 
   [Symbol.dispose](): void {
