@@ -30,7 +30,7 @@ async function secondsUntilReplaced(liveness: Liveness): Promise<number | null> 
     clock: new FakeClock(),
     log: new RecordingLog(),
   });
-  for (let second = 0; second < 60; second += 1) {
+  for (let second = 0; second < 90; second += 1) {
     controller.run({ state, nowMs: second * 1000, runAgain: () => undefined });
     await setImmediate();
     if (liveJobs(state).length > 0) return second;
@@ -42,9 +42,13 @@ test("a health policy replaces the instances of a dead host as soon as they coun
   expect(await secondsUntilReplaced("dead")).toBe(4);
 });
 
-test.each<Liveness>(["left", "unknown", "alive"])(
+test.each<Liveness>(["left", "unknown"])(
   "a health policy waits for a restarting agent whose liveness is %s",
   async (liveness) => {
     expect(await secondsUntilReplaced(liveness)).toBe(20);
   },
 );
+
+test("a health policy gives a host that responds the group's timeout to start its instances", async () => {
+  expect(await secondsUntilReplaced("alive")).toBe(60);
+});
