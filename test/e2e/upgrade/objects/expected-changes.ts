@@ -40,6 +40,8 @@ export const RESTART_CHANGES: readonly RegExp[] = [
   /^changed port \S+ \S+: postgres in .*, socket \d+$/,
   // A new leader records what it knows of a group from 0.4.0.
   /^added record elasticClusters .* (?:draining: 0|hasSpares: false)$/,
+  // The load balancer reloads for its new rules. That replaces its worker, and keeps its master and its sockets.
+  /^(?:added|removed) process \d+: haproxy in host-\d\/balancers\/host$/,
   // The lease watchdog restarts, on the same ports.
   /^changed port .*\/watchdog, socket \d+$/,
 ];
