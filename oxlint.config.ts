@@ -31,6 +31,7 @@ const INSTANCES = [
   "#agent/privileged/os-definitions.ts",
   "#agent/privileged/lvm-volumes.ts",
   "#agent/privileged/pause.ts",
+  "#agent/privileged/stall-guard.ts",
 ];
 /** Runs as the database's own user, so it may trust that user's files. Its log is the standard error. */
 const POSTGRES_GUARD = "agent/databases/engines/postgres/guard";

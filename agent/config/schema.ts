@@ -9,6 +9,7 @@ import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { ACME_URL_CHARS_MAX, ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 import { BACKUP_KEEP_DAYS_DEFAULT } from "#shared/model/settings.ts";
 import { PAUSE_S_MAX } from "#agent/ports/privileged.ts";
+import { DEPLOYER_IMAGES_MB_DEFAULT } from "#shared/model/images.ts";
 import { BACKUP_PAUSE_S_DEFAULT } from "#shared/model/instance-backups.ts";
 
 const LIST_ITEMS_MAX = 32;
@@ -219,6 +220,12 @@ const TABLE = {
   ),
   workload_ports_from: list(
     "who may connect to instance and replica ports: members, and further networks (CIDR); an empty list admits everyone; see docs/guides/NETWORKS.md",
+  ),
+  deployer_images_mb: integer(
+    "the space that the images of each deployer may take, in MiB; only for the whole cluster; see docs/reference/SECURITY.md",
+    1,
+    2 ** 30,
+    DEPLOYER_IMAGES_MB_DEFAULT,
   ),
   image_retention: choice(
     "whether to remove old unused image versions that `muster apply` added; auto is on; only for the whole cluster; see docs/guides/IMAGES.md",

@@ -63,6 +63,7 @@ export const TRAITS: Readonly<Record<SettingKey, Traits>> = {
   balancer_threads: LIVE,
   trusted_proxies: LIVE,
   workload_ports_from: LIVE,
+  deployer_images_mb: CLUSTER_ONLY,
   image_retention: CLUSTER_ONLY,
   "acme.accept_terms": CLUSTER_ONLY,
   "acme.directory": CLUSTER_ONLY,

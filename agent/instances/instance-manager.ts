@@ -669,6 +669,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         provisioning: this.#provisioning,
         leases: this.#leases,
         startSlots: this.#startSlots,
+        takeFinalBackup: (instance, state) => this.backups.final.take(instance, state, this.#stopped.signal),
         storage: this.#storage,
         primary: new ReplicationPrimary(
           { ...this.#deps, driver: this.#drivers.vm, storage: this.#storage },

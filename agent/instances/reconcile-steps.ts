@@ -94,6 +94,8 @@ export interface StepDeps {
   readonly provisioning?: Provisioning;
   /** Keeps a stopped instance's output beyond its removal. Never rejects. */
   readonly keepOutput?: (instance: Instance) => Promise<void>;
+  /** See `FinalBackups.take`. Omitted if no disks are backed up. */
+  readonly takeFinalBackup?: (instance: Instance, state: "stopped" | "running") => Promise<boolean>;
   /** Limits concurrent instance starts. Unlimited if omitted. */
   readonly startSlots?: StartSlots;
 }
@@ -419,6 +421,7 @@ export class ReconcileSteps {
         if (instance.migration !== undefined) return outcome;
         const confirm = (): Promise<void> => this.#requireCurrentDevices(instance);
         const ensureDisks = (): Promise<InstancePaths> => storage.ensureWhileRunning(instance, confirm);
+        if (driver.hotPlug !== undefined) await this.#backUpBeforeRemoval(instance, "running");
         await driver.hotPlug?.(desired, instance.disks, { ensureDisks, confirm });
       } finally {
         this.#deps.primary.resyncIfBehind(instance);
@@ -468,6 +471,7 @@ export class ReconcileSteps {
       await driver.install(instance, paths, combinedSignal);
       await this.#deps.definitions?.install(instance, { ...paths, exposeDataDisks }, combinedSignal);
     };
+    await this.#backUpBeforeRemoval(instance, "stopped");
     const paths = await storage.ensure(instance, install, () => this.#requireCurrentDevices(instance));
     await this.#recordDisks(instance);
     return paths;
@@ -553,10 +557,16 @@ export class ReconcileSteps {
     return GONE;
   }
 
+  /** Precedes every step that can remove a disk. */
+  async #backUpBeforeRemoval(instance: Instance, state: "stopped" | "running"): Promise<void> {
+    if ((await this.#deps.takeFinalBackup?.(instance, state)) === false) throw new StaleRegistryError();
+  }
+
   async #delete(instance: Instance): Promise<ReconcileOutcome> {
     const driver = this.#driverOf(instance);
     if (!(await this.#tryStop(instance, driver))) return STOPPING;
     await this.#deps.primary.release();
+    await this.#backUpBeforeRemoval(instance, "stopped");
     await this.#deps.keepOutput?.(instance);
     await driver.remove(this.#uuid);
     await this.#deps.leases.release(this.#uuid);

@@ -128,7 +128,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const services = await openServices(base, host, cluster, databases);
   const proxy = await openProxy(base, cluster);
   const firewall = stack.use(openFirewall(base, host, cluster, reports));
-  const bounded = startBoundingData(base, cluster, { instances, databases });
+  const bounded = startBoundingData(base, cluster, { instances, databases }, files.imageFiles);
   const served = { ...files, ...bounded, services, certificate, instances, reports, databases, firewall };
   const updates = startReplacedFileMonitor(base, cluster, { databases, instances, balancers, proxy });
   const api = await buildApi(base, host, cluster, { ...served, balancers, outdated: updates.monitor });

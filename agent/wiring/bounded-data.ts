@@ -6,6 +6,8 @@ import { ImageRetention } from "#agent/instances/images/image-retention.ts";
 import type { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { HostLeftovers } from "#agent/jobs/host-leftovers.ts";
 import { openStore } from "#agent/lib/backup-store/open-store.ts";
+import { ImageFileSizes } from "#agent/lib/image-file-sizes.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
 import type { LeftoverPaths } from "#agent/ports/leftovers.ts";
 import { LeftoverMonitor } from "#agent/telemetry/issues/leftover-monitor.ts";
 import type { ClusterComponents } from "./cluster.ts";
@@ -16,6 +18,7 @@ export function startBoundingData(
   { settings, clock, stack, part }: WiringContext,
   { replica: registry, membership, mesh: transport, databaseBackups }: ClusterComponents,
   { instances, databases }: { readonly instances: InstanceManager; readonly databases: LeftoverPaths },
+  imageFiles: ImageFiles,
 ) {
   const common = { registry, membership, transport, self: transport.self, clock, log: part("backup") };
   const leftovers = new HostLeftovers({
@@ -38,7 +41,9 @@ export function startBoundingData(
     databaseBackups,
   });
   const listBackups = () => listStoredBackups(queries(), instanceBackups);
-  stack.use(new ImageRetention({ ...common, listBackups })).start();
+  stack
+    .use(new ImageRetention({ ...common, listBackups, fileSizes: new ImageFileSizes(imageFiles) }))
+    .start();
   const survey = async () =>
     (await surveyLeftovers({ queries: queries(), leftovers, instanceBackups })).found.map(
       (one) => one.leftover,

@@ -38,6 +38,7 @@ import {
   type InstancePlan,
 } from "./job-steps.ts";
 import { RESTORE_TASK } from "./backup-plans.ts";
+import { takesFinalBackup, waiveFinalBackup } from "./disk-removal.ts";
 import { findExport } from "./export-lookup.ts";
 import { sharedCpuModel } from "./cpu-selection.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
@@ -305,7 +306,11 @@ export function importInstance(
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
   // A failed import deletes the instance. It has not run before its disks arrive, so nothing is lost.
   const rollback: StepSpec[] = [
-    { do: "commands", commands: [{ type: "instance.delete", uuid }], only: "rollback" },
+    {
+      do: "commands",
+      commands: [waiveFinalBackup(spec), { type: "instance.delete", uuid }],
+      only: "rollback",
+    },
     {
       do: "until",
       conditions: [{ topic: "instances", id: uuid, is: { gone: true } }],
@@ -403,7 +408,10 @@ export function deleteInstance(
   };
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS };
   const deletion: Command = { type: "instance.delete", uuid, ...(retains && { retain: true }) };
-  return instancePlan(uuid, host, [...unmirrored, commands(stop, deletion), gone]);
+  // A final backup may take long, and its failure is the job's.
+  const backsUp = host !== null && takesFinalBackup(view.registry, instance);
+  const backedUp = backsUp ? [settleStep(uuid, host, DISK_TASK_TIMEOUT_MS)] : [];
+  return instancePlan(uuid, host, [...unmirrored, commands(stop, deletion), ...backedUp, gone]);
 }
 
 function commandAndSettle(

@@ -8,6 +8,7 @@ import {
 } from "#shared/databases/data-loss-warnings.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
+import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import {
   instanceDepartureLosses,
   instanceLosses,
@@ -151,7 +152,10 @@ function* simulateCommands(
       losses: [
         ...removals,
         ...stopping.flatMap((one) => releaseDowntime({ ...clusterView, registry: transaction.state }, one)),
-        ...transaction.formerInstances().flatMap((instance) => instanceLosses(instance, transaction.state)),
+        ...transaction.formerInstances().flatMap((instance) => {
+          const isHostUp = instance.host === null || liveReportOf(clusterView, instance.host) !== null;
+          return instanceLosses(instance, transaction.state, { isHostUp });
+        }),
         ...compare(transaction.state),
       ],
       version: appliedConfiguration(transaction.state),

@@ -20,6 +20,7 @@ import { allImageVersions } from "#shared/registry/queries/images.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
 import { listStoredBackups } from "./backup-lookup.ts";
+import { DeployerUploads } from "./deployer-image-space.ts";
 import { ADMIN_READ, defineRoutes, orDeployer, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { architectureOf } from "#shared/instances/image-offers.ts";
 import { SCALING_GROUPS_TOPIC } from "#shared/registry/tables.ts";
@@ -41,7 +42,9 @@ const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
 /** Routes for the images in the registry, and for their files. */
 export const imageRoutes = defineRoutes(
   "Images and secrets",
-  (route, { commands, queries, imageFiles, instanceBackups }) => {
+  (route, { commands, queries, imageFiles, instanceBackups, clock }, app) => {
+    const uploads = app.routeState(() => new DeployerUploads({ queries, imageFiles, clock }));
+
     route("GET /images", orDeployer(READ_IMAGES))
       .describe("listImages", "List the images in the registry and in the hosts' settings")
       .handle(async (request) => {
@@ -92,7 +95,10 @@ export const imageRoutes = defineRoutes(
       .about(
         "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
       )
-      .handle(async ({ params, body, attempt }) => {
+      .handle(async (request) => {
+        const { params, body, attempt } = request;
+        const { deployer } = reachOf(request, queries.registry);
+        if (deployer !== null) await uploads.admit(deployer, params.checksum, body.size);
         attempt?.beforeEffect();
         return { complete: await imageFiles.write(params.checksum, body) };
       });

@@ -124,3 +124,20 @@ test("a deployer's image versions take no more than its space, which an administ
   await cluster.api.registry.submit({ type: "settings.change", changes }, { by: "admin" });
   expect(await release("d")).toBe("done");
 });
+
+test("a deployer's uploads count toward its space for an hour, even if no image names them", async () => {
+  await startWithFiles(new Map());
+  const upload = async (content: string, login?: typeof CI) => {
+    const chunk = { size: 12 * GIB, offset: 0, data: "" };
+    return (await cluster.send("PUT", `image-files/${content.repeat(64)}`, chunk, login)).json().error
+      ?.message;
+  };
+  expect([await upload("c", CI), await upload("c", CI), await upload("d", CI), await upload("e")]).toEqual([
+    undefined,
+    undefined,
+    SPACE,
+    undefined,
+  ]);
+  await cluster.api.clock.advance(3_600_001);
+  expect(await upload("d", CI)).toBeUndefined();
+});

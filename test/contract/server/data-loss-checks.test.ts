@@ -146,7 +146,10 @@ describe("a dry run", () => {
       ["PUT /v1/bdbs/1", /replica of database shop/, { replication: false, memory_size: 256 * MIB }],
       ["POST /api/v1/version/1/rollback", /^$/],
       ["POST /api/v1/version/1/rollback?database=cache", /^Database cache is removed/],
-      ["DELETE /2/instances/web", /^Instance web is deleted with its 2 disks \(256.0 MiB\)\.$/],
+      [
+        "DELETE /2/instances/web",
+        /^Instance web is deleted with its 2 disks \(256.0 MiB\)\. A final backup is kept\.$/,
+      ],
       ["PUT /2/instances/web/modify", /^Disk 1 of instance web/, { disks: [["remove", 1, {}]] }],
       [
         "PUT /2/instances/web/modify",
@@ -289,7 +292,7 @@ describe("confirmation", () => {
   const accepting = ({ digest }: Losses) => ({ "muster-accepted-losses": digest });
 
   test.each([
-    ["DELETE /muster/v1/instances/web", undefined],
+    ["DELETE /muster/v1/instances/web?force=true", undefined],
     ["DELETE /2/instances/web", undefined],
     ["POST /muster/v1/leave?force=true", undefined],
     ["POST /muster/v1/manifest/apply?force=true", { manifest: { instances: {} }, prune: true }],
