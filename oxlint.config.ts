@@ -288,6 +288,7 @@ export const WALLS: Walls = {
       "#agent/host/programs/os-definition-checks.ts",
       "#agent/host/programs/lvm-requests.ts",
       "#agent/host/supervision/kill-host-processes.ts",
+      "#agent/host/supervision/listening-sockets.ts",
       ...NODE,
       "commander",
       "fast-string-width",

@@ -4,6 +4,7 @@ import { hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { INSTANCE_KINDS, type OutdatedSecrets } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { hasFormerDatabasePort, withDatabasePorts } from "./database-ports.ts";
 import type { Provide, Provisions, Runner, RunningStatus } from "./drivers/driver-interface.ts";
 import { referencesIn, type EnvironmentResolver } from "./environment-resolver.ts";
 import type { HostDrivers } from "./host-drivers.ts";
@@ -39,7 +40,7 @@ export interface Provisioning {
   /** Masks an instance's secrets in its output, also its values and the passwords in its command. */
   readonly redact: (instance: Partial<Instance>, output: string) => string;
   readonly exposureOf: HostDrivers["exposureOf"];
-  /** Whether a running instance was given an address that its host has left. A VM is never restarted for that. */
+  /** Whether a running instance was given an address or port that is no longer valid. Never true for a VM. */
   readonly usesFormerAddress: (instance: Instance, status: RunningStatus) => boolean;
   /** Returns which of a running instance's secrets are known to be outdated. Never rejects. */
   readonly outdatedIn: (instance: Instance, status: RunningStatus) => Promise<OutdatedSecrets | null>;
@@ -78,9 +79,12 @@ export function provisioningOf(
       const resolved = environment?.resolve(withSecretFiles({ env, files })) ?? {
         environment: {},
         secretFiles: {},
+        delivery: undefined,
       };
+      const { delivery, ...variables } = resolved;
       return {
-        ...resolved,
+        ...variables,
+        ...(delivery && { delivery: withDatabasePorts(registry.state, instance, delivery) }),
         params,
         ...withFiles(resolved.secretFiles, files),
         ...environment?.networkOf(instance),
@@ -93,23 +97,29 @@ export function provisioningOf(
       host.exposureOf(instance, { ...desired, ...decryptValues({ params: desired.params }, cipher) }),
     usesFormerAddress(instance, status) {
       const { host, kind } = instance;
+      if (status.delivery === undefined || INSTANCE_KINDS[kind].isVm) return false;
+      if (hasFormerDatabasePort(registry.state, status.delivery)) return true;
       const { addrIndex = 0 } = registry.state.members.get(host ?? "") ?? {};
-      if ((status.delivery?.index ?? Infinity) >= addrIndex || INSTANCE_KINDS[kind].isVm) return false;
+      if (status.delivery.index >= addrIndex) return false;
       const { addresses, databases } = targetsOf(registry.state, instance);
       const isBound = bindsClusterAddress(instance) && !startedWithout("private_ports", instance, status);
       return addresses.length + databases.length > 0 || isBound;
     },
     async outdatedIn(instance, { run, delivery }) {
       const [{ uuid }, env] = [instance, withSecretFiles(instance)];
-      if (environment === undefined || referencesIn(env).length === 0) return null;
-      if (delivery !== undefined) return environment.outdatedIn(env, delivery);
+      const hasDatabases = targetsOf(registry.state, instance).databases.length > 0;
+      if (environment === undefined || (referencesIn(env).length === 0 && !hasDatabases)) return null;
+      const lacksPorts = hasDatabases && delivery?.ports === undefined;
+      if (delivery !== undefined && !lacksPorts) return environment.outdatedIn(env, delivery);
       try {
         await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
-        await host.drivers.process.recordDelivery(uuid, environment.inferDelivery(env, run));
+        // A process whose ports were not recorded is taken to have the present ones.
+        const known = delivery ?? environment.inferDelivery(env, run);
+        await host.drivers.process.recordDelivery(uuid, withDatabasePorts(registry.state, instance, known));
       } catch {
         // The quorum or a key is missing, or the disk is full. The next reconcile iteration tries again.
       }
-      return null;
+      return delivery === undefined ? null : environment.outdatedIn(env, delivery);
     },
     redact(instance, output) {
       const command =

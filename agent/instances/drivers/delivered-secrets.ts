@@ -19,6 +19,8 @@ export const Delivery = Type.Object({
   digests: Type.Array(Type.Object({ kind: Type.String(), name: Type.String(), digest: Hex }), {
     maxItems: ENVIRONMENT_VARIABLES_MAX,
   }),
+  /** The proxy ports of the process's databases. Absent if they are not known. */
+  ports: Type.Optional(Type.Array(Type.Object({ name: Type.String(), port: Type.Integer() }))),
 });
 export type Delivery = Readonly<Static<typeof Delivery>>;
 
