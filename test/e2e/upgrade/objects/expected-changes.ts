@@ -23,6 +23,8 @@ export const RAISE_CHANGES: readonly RegExp[] = [
   // Values are encrypted, and their clear text is erased. The facts have them decrypted.
   /^added record profiles .* owner:/,
   /^changed record loginKeys \S+ clearUntil:/,
+  // A job's record of an instance's parameters is masked.
+  /^changed record jobs #\d+ (?:size:|ops: .*"osparams":.* to .*"osparams":.*"\*{8}")/,
   // A group from before the release history gets one.
   /^added record releases /,
 ];
