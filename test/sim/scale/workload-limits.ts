@@ -9,6 +9,8 @@ import { WEB } from "./changes.ts";
 import { LargeWorld, peerOf } from "./large-world.ts";
 import { range, type LimitCase, type Limited } from "./limit-case.ts";
 import { act, createScripted, updateScripted } from "./senlin-actions.ts";
+import { decryptValues } from "#shared/model/workload-values.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
 
 // The limits on workloads, through manifests and jobs.
 
@@ -65,7 +67,7 @@ const inFullGroups = (count: number): GroupSpec[] =>
   }));
 
 const variablesIn = ({ state }: LargeWorld) =>
-  [...state.instances.values()].flatMap(({ env = {} }) => Object.entries(env));
+  [...state.instances.values()].flatMap((one) => Object.entries(decryptValues(one, TEST_CIPHER).env ?? {}));
 
 /** Returns variables that take exactly so many bytes in a request to start an instance. */
 function variablesOfSize(bytes: number): Record<string, string> {
