@@ -56,7 +56,7 @@ describe("releases of a group", { timeout: 120_000 }, () => {
     for (const version of ["one", "two"]) await release("farm", version);
     const applied = await release("farm", "broken");
     expect(applied).toMatch(
-      /^The last output of farm-\d .*\n {2}starting broken\n {2}the setting TEAPOT[^]*^status 1$/m,
+      /^The last output of farm-\d .*\n {2}starting \*{8}\n {2}the setting TEAPOT[^]*^status 1$/m,
     );
     expect(await typed(logs)).toMatch(/^farm-\d \(removed\) \| the setting TEAPOT is missing$/m);
     expect(await typed(mentioned("muster logs farm"))).toMatch(
