@@ -4,7 +4,7 @@ import { nativeRequest, type ResponseOf } from "#shared/contract/native-request.
 import { describeReleaseChanges, releaseStatusWords } from "#shared/contract/release-words.ts";
 import type { Release } from "#shared/contract/releases.ts";
 import type { ScalingGroupDetail } from "#shared/contract/scaling-groups.ts";
-import { capitalize, count, type Tone } from "#web/data/formatting.ts";
+import { capitalize, count, formatList, type Tone } from "#web/data/formatting.ts";
 import type { QueryResult } from "#web/data/query-hooks.ts";
 
 import { Action, withLossPreview } from "./action-button.tsx";
@@ -21,6 +21,8 @@ const TONES: Readonly<Record<Release["status"], Tone>> = {
   rolled_back: "quiet",
   superseded: "quiet",
 };
+/** The fields whose entries are shown only by name, because their values are masked. */
+const NAMED_ONLY: Readonly<Record<string, string>> = { env: "variable", params: "parameter", files: "file" };
 
 /** A scaling group's releases. A group that Senlin's actions manage has none. */
 export function Releases(props: {
@@ -78,7 +80,7 @@ function ReleaseItem({ group, release }: { readonly group: ScalingGroupDetail; r
               <RelativeTime ms={atMs} />
             </>
           )}
-          <div>{capitalize(describeReleaseChanges(release, "→").join("; "))}</div>
+          <div>{capitalize(changesOf(release).join("; "))}</div>
           {failure !== null && <div class="fault">{failure}</div>}
           {!isCurrent && obstacle !== null && (
             <div>
@@ -109,4 +111,17 @@ function ReleaseItem({ group, release }: { readonly group: ScalingGroupDetail; r
       )}
     </Item>
   );
+}
+
+function changesOf(release: Release): string[] {
+  const { cause, changes } = release;
+  if (cause === "create" || !changes?.length) return describeReleaseChanges(release);
+  const isIn = (map: string, field: string): boolean => field.startsWith(`${map}.`);
+  const named = Object.entries(NAMED_ONLY).flatMap(([map, noun]) => {
+    const names = changes.flatMap(({ field }) => (isIn(map, field) ? field.slice(map.length + 1) : []));
+    return names.length === 0 ? [] : `${noun}${names.length === 1 ? "" : "s"} ${formatList(names)} changed`;
+  });
+  const others = changes.filter(({ field }) => !Object.keys(NAMED_ONLY).some((map) => isIn(map, field)));
+  const texts = describeReleaseChanges({ ...release, changes: others.length === 0 ? null : others }, "→");
+  return [...texts, ...named];
 }

@@ -35,6 +35,7 @@ import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { documentedSetting } from "#test/support/manual/doc-commands.ts";
 import { LONG, SingleHostCluster, SELF } from "#test/support/single-host-cluster.ts";
 import { mountSmallDisk } from "#test/support/small-disk.ts";
+import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
 
 // Tests instances as real processes, driven by the same operations that the APIs submit.
 
@@ -261,7 +262,10 @@ test("an instance is stopped for export, and the export is imported as a new ins
   expect((await stat(join(host.root, "disks", "i-2", "disk-d-2"))).size).toBe(2 * 1024 ** 3);
   const began = () => readFile(join(host.root, "disks", "i-2", "home", "began"), "utf8");
   await vi.waitFor(async () => expect(await began()).toBe("began\nbegan\n"), LONG);
-  expect(host.registry.state.instances.get("i-2")?.params).toEqual({ PORT: "80", HOST: "b" });
+  expect(host.registry.state.instances.get("i-2")?.params).toEqual({
+    PORT: TEST_CIPHER.encrypt("80"),
+    HOST: "b",
+  });
   expect(await readdir(join(host.root, "exports"))).toEqual(["web1.example.com"]);
 });
 
