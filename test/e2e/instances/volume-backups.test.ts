@@ -12,6 +12,7 @@ import {
   CONTAINER_SKIP_REASON,
   makeRootArchive,
 } from "#test/support/instances/container-image.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Backs up programs and containers that never stop writing, and restores them in each way.
 
@@ -95,7 +96,7 @@ test("a program's disks and directory are backed up unasked, at one instant, and
   await typed(`muster instances stop app; rm -r ${directory}; muster instances start app || true`);
   await typed("muster instances restore app --force; muster instances start app");
   expect(await restoredCountOf("app")).toBe(await restoredCountOf("app2"));
-  await typed("for name in app app2 cache; do muster instances delete $name --force --yes; done");
+  await typed("for name in app app2 cache; do muster instances delete $name --force --yes --no-backup; done");
 });
 
 test.runIf(HAS_CONTAINERS)(
@@ -123,48 +124,53 @@ test.runIf(HAS_CONTAINERS)(
     expect(stopped.guest).toBe("stopped");
     await typed(`muster instances restore shop ${stopped.id} --force`);
     expect(await restoredCountOf("shop")).toBeGreaterThan(count);
-    await typed("for name in shop shop2; do muster instances delete $name --force --yes; done");
+    await typed("for name in shop shop2; do muster instances delete $name --force --yes --no-backup; done");
   },
 );
 
-test("a scaling group's instances come back from an export, and on another host from a backup", async () => {
-  await apply({ scaling_groups: { web: { image: "counter", memory: "64M", disks: ["1G", "1G"], size: 3 } } });
-  const members = await Promise.all(["web-1", "web-2", "web-3"].map(shown));
-  const [near, far] = [own, agents[2]].map(
-    (agent) => members.find(({ host }) => host === agent?.name)?.name ?? "",
-  ) as [string, string];
-  await typed(
-    `muster instances export ${near} --to ${own.name} --yes; muster instances restore ${near} --export --force`,
-  );
-  await typed(`muster instances import copy --from ${near} --on ${own.name}`);
-  expect(await restoredCountOf("copy")).toBeGreaterThan(0);
+test.runIf(IS_EXTENDED)(
+  "a scaling group's instances come back from an export, and on another host from a backup",
+  async () => {
+    await apply({
+      scaling_groups: { web: { image: "counter", memory: "64M", disks: ["1G", "1G"], size: 3 } },
+    });
+    const members = await Promise.all(["web-1", "web-2", "web-3"].map(shown));
+    const [near, far] = [own, agents[2]].map(
+      (agent) => members.find(({ host }) => host === agent?.name)?.name ?? "",
+    ) as [string, string];
+    await typed(
+      `muster instances export ${near} --to ${own.name} --yes; muster instances restore ${near} --export --force`,
+    );
+    await typed(`muster instances import copy --from ${near} --on ${own.name}`);
+    expect(await restoredCountOf("copy")).toBeGreaterThan(0);
 
-  await typed(
-    `muster instances snapshot ${far}; muster instances create twin --from ${far} --on ${own.name}`,
-  );
-  await agents[2]?.stop("SIGKILL");
-  await expect.poll(async () => (await shown(far)).status, LONG).toBe("ERROR_nodedown");
-  const { id } = await newestOf(far);
-  const directory = join(root, "store/instances", id);
-  expect((await readdir(directory)).toSorted()).toEqual([
-    "backup.json",
-    "disks.tar.zst.age",
-    "home.tar.zst.age",
-    "settings.json.age",
-  ]);
-  await typed(`cd ${directory}; cp disks.tar.zst.age ${root}; printf damage 1<>disks.tar.zst.age`);
-  await expect(typed(`muster instances restore ${far} --force`)).rejects.toThrow("is damaged");
-  expect(await typed("muster status")).toContain(`${far} has lost its disks`);
-  await typed(`cp disks.tar.zst.age ${directory}; muster instances restore ${far} --force`);
-  expect(await restoredCountOf(far)).toBe(await restoredCountOf("twin"));
-  const restored = await shown(far);
-  expect(restored).toMatchObject({
-    uuid: members.find(({ name }) => name === far)?.uuid,
-    scaling_group: "web",
-  });
-  await expect.poll(() => typed("muster scaling-groups"), LONG).toMatch(/web +running/);
+    await typed(
+      `muster instances snapshot ${far}; muster instances create twin --from ${far} --on ${own.name}`,
+    );
+    await agents[2]?.stop("SIGKILL");
+    await expect.poll(async () => (await shown(far)).status, LONG).toBe("ERROR_nodedown");
+    const { id } = await newestOf(far);
+    const directory = join(root, "store/instances", id);
+    expect((await readdir(directory)).toSorted()).toEqual([
+      "backup.json",
+      "disks.tar.zst.age",
+      "home.tar.zst.age",
+      "settings.json.age",
+    ]);
+    await typed(`cd ${directory}; cp disks.tar.zst.age ${root}; printf damage 1<>disks.tar.zst.age`);
+    await expect(typed(`muster instances restore ${far} --force`)).rejects.toThrow("is damaged");
+    expect(await typed("muster status")).toContain(`${far} has lost its disks`);
+    await typed(`cp disks.tar.zst.age ${directory}; muster instances restore ${far} --force`);
+    expect(await restoredCountOf(far)).toBe(await restoredCountOf("twin"));
+    const restored = await shown(far);
+    expect(restored).toMatchObject({
+      uuid: members.find(({ name }) => name === far)?.uuid,
+      scaling_group: "web",
+    });
+    await expect.poll(() => typed("muster scaling-groups"), LONG).toMatch(/web +running/);
 
-  // The former host has newer data than the backup.
-  await agents[2]?.start();
-  await expect.poll(() => typed(`muster instances retained ${far}`), LONG).toContain(agents[2]?.name);
-});
+    // The former host has newer data than the backup.
+    await agents[2]?.start();
+    await expect.poll(() => typed(`muster instances retained ${far}`), LONG).toContain(agents[2]?.name);
+  },
+);
