@@ -7,6 +7,7 @@ import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config
 import { selectTests } from "./selection.ts";
 import { EXTRA_POSTGRES_VERSIONS, EXTRA_REDIS_VERSIONS } from "./support/engine-versions.ts";
 import { IS_EXTENDED } from "./support/extended.ts";
+import { BaseSequencer, type TestSpecification } from "vitest/node";
 
 const SECONDS = 1000;
 
@@ -118,10 +119,21 @@ function onVersions(engine: string, versions: typeof EXTRA_REDIS_VERSIONS, subje
   }));
 }
 
+/** Small files that take minutes. Vitest starts the largest files first, so these would finish long after the others. */
+const LONGEST = /\/(?:engine-conformance|postgres-failover|rolling-upgrade)\.test\.ts$/;
+
+class LongestFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const rank = ({ moduleId }: TestSpecification): number => Number(!LONGEST.test(moduleId));
+    return (await super.sort(files)).toSorted((a, b) => rank(a) - rank(b));
+  }
+}
+
 export default defineConfig({
   root: new URL("..", import.meta.url).pathname,
   test: {
     maxWorkers: availableParallelism(),
+    sequence: { sequencer: LongestFirst },
     projects: [
       { test: { ...shared, name: "unit", include: ["test/unit/**/*.test.ts"], testTimeout: 90 * SECONDS } },
       {
