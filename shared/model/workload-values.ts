@@ -1,5 +1,6 @@
 import { Type } from "typebox";
 
+import { AppError } from "#shared/errors/app-error.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { MASK } from "#shared/lib/mask-secrets.ts";
 
@@ -110,14 +111,13 @@ export function shownValue(value: string, { decrypt }: ValueCipher): string {
 export const shownValues = <T extends object>(workload: T, cipher: ValueCipher): T =>
   mapValues(workload, (value) => shownValue(value, cipher));
 
-/** Like `decryptValues`, for a host that needs all values. Throws if it lacks a key. */
+/** Like `decryptValues`, for a host that needs all values. Throws `logins_unavailable` if it lacks a key. */
 export function requireValues<T extends object>(workload: T, { decrypt }: ValueCipher): T {
   return mapValues(workload, (value, place) => {
     const text = decrypt(value);
     if (!isEncrypted(text)) return text;
-    throw new Error(
-      `this host lacks the key of ${place}, and is requesting it; if the login keys are lost, set the value again`,
-    );
+    const reason = `this host lacks the key of ${place}, and is requesting it; if the login keys are lost, set the value again`;
+    throw new AppError("logins_unavailable", { reason });
   });
 }
 

@@ -10,6 +10,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
 import { ENCRYPTED_PREFIX, encryptValues } from "#shared/model/workload-values.ts";
+import { isHostDelay } from "#agent/lib/host-delay.ts";
 
 const VALUES = { text: "line one\nline two", binary: "\0\u00FF", large: "x".repeat(50_000) };
 const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { ciphertext: btoa(value) }]));
@@ -142,4 +143,9 @@ test("an instance does not start with a value whose key its host lacks", async (
   await expect(provide("own", { OSP_A: `${ENCRYPTED_PREFIX}1.lost.data` }, true)).rejects.toThrow(
     "this host lacks the key of env.OSP_A",
   );
+});
+
+test("a missing key is the host's delay, not the instance's failure", async () => {
+  const starting = provide("own", { OSP_A: `${ENCRYPTED_PREFIX}1.lost.data` }, true);
+  await expect(starting).rejects.toSatisfy(isHostDelay);
 });
