@@ -1,3 +1,7 @@
+import type { EndedFlows, NetworkPlan, Tunnel } from "#shared/model/network-plan.ts";
+
+export type { NetworkPlan, Tunnel };
+
 /** Where a unit finds its `imageDirectory` and its `secretFiles`. */
 export const IMAGE_MOUNT_POINT = "/run/image";
 export const SECRETS_MOUNT_POINT = "/run/secrets";
@@ -41,16 +45,17 @@ export interface ContainerNic extends BridgePort {
   readonly gateway: string | null;
 }
 
-/** A container's IPv4 network behind NAT. All ports are TCP. */
+/** A container's place in the workloads' network. */
 export interface ContainerNetwork {
-  /** The host's ports that lead `to` the container's. A null address means all. The first is the container's `PORT`. */
-  readonly ports: readonly { readonly address: string | null; readonly port: number; readonly to: number }[];
-  /** Host names in the container, and where a connection to their port goes. A null port means all. */
-  readonly names: readonly {
-    readonly name: string;
-    readonly port: number | null;
-    readonly to: { readonly address: string; readonly port: number };
-  }[];
+  readonly address: string;
+  /** The host's subnet. */
+  readonly subnet: string;
+  /** Separates several agents on one machine; see agent/privileged/network/names.ts. */
+  readonly tag: string;
+  /** The container's `PORT`. */
+  readonly port: number;
+  /** The container's host names, each with its service's virtual address. */
+  readonly names: readonly { readonly name: string; readonly address: string }[];
 }
 
 export interface Container {
@@ -203,21 +208,17 @@ interface FenceRequest {
   readonly folder: string;
 }
 
-/** Drops new TCP connections to `ports`, unless they come from `sources`, this host or its containers. */
-export interface FirewallRules {
-  /** IP addresses and networks (CIDR). */
-  readonly sources: readonly string[];
-  /** Inclusive ranges. */
-  readonly ports: readonly (readonly [first: number, last: number])[];
+export interface HostNetwork {
+  readonly plan: NetworkPlan;
+  /** The host's WireGuard key, in base64. */
+  readonly privateKey: string;
+  readonly ended: EndedFlows;
 }
 
-/** Exists while firewall rules are loaded; see agent/privileged/firewall.sh. */
-export const FIREWALL_RULES_FILE = "/run/muster-firewall/rules.nft";
-
-/** Replaces the rules that guard workloads' ports. They last until a reboot. Null removes them. */
-export interface FirewallRequest {
-  readonly do: "firewall";
-  readonly to: FirewallRules | null;
+/** Replaces the workloads' network, which lasts until a reboot. Null removes it. The output names the tunnel's implementation. */
+export interface NetworkRequest {
+  readonly do: "network";
+  readonly to: HostNetwork | null;
 }
 
 /**
@@ -316,7 +317,7 @@ export type PrivilegedRequest =
   | DiskUsageRequest
   | SetLimitsRequest
   | FenceRequest
-  | FirewallRequest
+  | NetworkRequest
   | MapsRequest
   | TapRequest
   | VolumeRequest

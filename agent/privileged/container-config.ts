@@ -5,10 +5,12 @@ import {
   IMAGE_MOUNT_POINT,
   SECRETS_MOUNT_POINT,
   type Container,
+  type ContainerNetwork,
   type ContainerNic,
   type StartUnitRequest,
 } from "#agent/ports/privileged.ts";
-import { nameEntriesOf, natChainsOf, reservedPortsOf } from "./container-network.ts";
+import { gatewayOf, numberIn } from "./network/literals.ts";
+import { namesOf } from "./network/names.ts";
 import { bridgePortCommands } from "./tap-devices.ts";
 
 // Builds a container's configuration (OCI Runtime Specification 1.0). The root helper generates it, so that no command
@@ -70,8 +72,7 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       MUSTER_IMAGE: inside.imageDirectory ?? "",
       MUSTER_ROOT: container.root ?? "",
       MUSTER_USER: `${image?.user.uid ?? 0}:${image?.user.gid ?? 0}`,
-      MUSTER_NAT: network ? natChainsOf(network) : "",
-      MUSTER_PORTS: network ? reservedPortsOf(network).join(" ") : "",
+      MUSTER_NETWORK: network ? linkOf(network) : "",
       ...numbered("MUSTER_VOLUME_", volumes, disks.length - volumes.length),
       ...numbered("MUSTER_FILE_", Object.values(files)),
       MUSTER_HOSTS: hostsFileOf(container),
@@ -83,15 +84,19 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
   };
 }
 
+/** See container-network.sh. */
+function linkOf({ address, subnet, tag }: ContainerNetwork): string {
+  return `${address} ${gatewayOf(subnet)} ${namesOf(tag).container}${numberIn(subnet, address)}`;
+}
+
 /**
- * The container's name resolves to its fixed addresses or, as in Debian, to a loopback address of its own. container.sh
- * replaces that with the address in a `network`.
+ * The container's name resolves to its addresses or, as in Debian, to a loopback address of its own.
  */
 function hostsFileOf({ hostname, cards: nics, network }: Container): string {
   const names = [...new Set([hostname, hostname.split(".")[0]])].join(" ");
-  const addresses = nics.flatMap(({ address }) => address?.split("/")[0] ?? []);
+  const addresses = network ? [network.address] : nics.flatMap(({ address }) => address?.split("/")[0] ?? []);
   const own = (addresses.length > 0 ? addresses : ["127.0.1.1"]).map((address) => `${address} ${names}`);
-  const used = network ? nameEntriesOf(network) : [];
+  const used = (network?.names ?? []).map(({ name, address }) => `${address} ${name}`);
   return ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback", ...own, ...used].join("\n");
 }
 
@@ -113,8 +118,7 @@ function configOf(container: Container, { command, variables, environment: own }
     ...defaults,
     ...image?.environment,
     ...described,
-    // container.sh fills in the address.
-    ...(network && { PORT: String(network.ports[0]?.to), INSTANCE_ADDRESS: "" }),
+    ...(network && { PORT: String(network.port), INSTANCE_ADDRESS: network.address }),
     container: "muster",
     ...own,
   };

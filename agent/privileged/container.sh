@@ -7,7 +7,7 @@
 # /run/secrets, in base64. MUSTER_STOP_SIGNAL names the signal that stops the container's program.
 # MUSTER_ROOT is the container's `root`, and MUSTER_IMAGE its image directory; see agent/ports/privileged.ts.
 # Each MUSTER_FILE_N holds a file in base64. Each MUSTER_VOLUME_N holds the path at which disk N is mounted, and
-# MUSTER_USER the program's UID and GID. With MUSTER_NAT, see container-network.sh.
+# MUSTER_USER the program's UID and GID. With MUSTER_NETWORK, see container-network.sh.
 set -uo pipefail
 childrenOf() { for pid; do cat /proc/"$pid"/task/*/children 2>/dev/null; done; }
 
@@ -96,19 +96,12 @@ case $mapped in
 *) exit 125 ;;
 esac
 
-hosts=$MUSTER_HOSTS
-if [ -n "$MUSTER_NAT" ]; then
+printf '%s\n' "$MUSTER_HOSTS" >hosts
+if [ -n "$MUSTER_NETWORK" ]; then
 	# shellcheck source=container-network.sh
 	. "${0%/*}/container-network.sh"
-	# systemd-resolved listens only on the loopback device, so the container asks its servers. Others are forwarded.
-	if grep -qE '^\s*nameserver\s+127\.0\.0\.53\b' <<<"$resolver" && [[ $upstream == *$'\n'nameserver* ]]; then resolver=$upstream; fi
-	loopback=$(sed -nE 's/^\s*nameserver\s+(127\.[0-9.]+|0\.0\.0\.0).*/\1/p;T;q' <<<"$resolver")
-	createNetwork "$range" "${loopback/#0.0.0.0/127.0.0.1}"
-	resolver=$(sed -E "s/^(\s*nameserver\s+)(127\.[0-9.]+|0\.0\.0\.0)\b/\1$GATEWAY/" <<<"$resolver")
-	hosts=${hosts/127.0.1.1/$address}
-	config=${config/\"INSTANCE_ADDRESS=\"/\"INSTANCE_ADDRESS=$address\"}
+	createNetwork
 fi
-printf '%s\n' "$hosts" >hosts
 printf '%s\n' "$resolver" >resolv.conf
 
 if [ "$MUSTER_ROOT" = overlay ]; then
@@ -170,15 +163,8 @@ case $runtime in
 runc) run=(runc --root /run/state --rootless=true) ;;
 crun) run=(crun --root /run/state --cgroup-manager=disabled) ;;
 esac
-if [ -n "$MUSTER_NAT" ]; then
-	# The container inherits the namespace, since `runc exec` could not join it from the container's user namespace.
-	run=(nsenter --net=/run/network "${run[@]}")
-	{
-		tail --pid="$keeper" --follow /dev/null
-		echo "muster: nft has exited, so the container has no network" >&2
-		until "${run[@]}" kill guest KILL 2>/dev/null; do sleep 1; done
-	} &
-fi
+# The container inherits the namespace, since `runc exec` could not join it from the container's user namespace.
+[ -z "$MUSTER_NETWORK" ] || run=(nsenter --net=/run/network "${run[@]}")
 perl "${0%/*}/exec.pl" "${1%/*}" "${run[@]}" &
 # Many images log to /dev/stdout. They can open a pipe with this mode, but not the journal's socket.
 { chmod 666 /proc/self/fd/1 && exec "${run[@]}" run --no-new-keyring guest; } 2>&1 | cat

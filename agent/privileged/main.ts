@@ -25,7 +25,7 @@ import {
   reclaimDirectory,
 } from "./directory-ownership.ts";
 import { listDeletedMappings } from "./deleted-mappings.ts";
-import { setFirewall } from "./firewall.ts";
+import { setNetwork } from "./network/service.ts";
 import { setOwnService } from "./own-services.ts";
 import { serveConnection } from "./connection.ts";
 import { createSignalPipes, removeSignalPipes } from "./signal-pipes.ts";
@@ -43,11 +43,11 @@ import {
   serviceOf,
   startArguments,
   toolArguments,
-  userOf,
   diskUsageArguments,
   type MachineHost,
 } from "./systemd-units.ts";
 import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
+import { userOf } from "./unit-users.ts";
 import { pauseCommand, resumeCommand } from "./pause.ts";
 
 // The root helper, the only part of muster that runs as root. systemd starts it for each connection to a socket that
@@ -57,7 +57,7 @@ import { pauseCommand, resumeCommand } from "./pause.ts";
 //
 // Requests (request-validation.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
 // run the lease watchdog and the database proxy as the agent's user; enforce instance leases; attach a tap device to a
-// bridge; run an OS definition; manage VM disks as volumes; list, enable and repair LVM storage; guard workloads' ports;
+// bridge; run an OS definition; manage VM disks as volumes; list, enable and repair LVM storage; set up the workloads' network;
 // pause an instance's writes for a backup; list the replaced system files that workloads still run.
 //
 // No shell parses names or paths, other users' files are never touched, and only known variables reach root. A VM can
@@ -85,7 +85,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
     return { output: (await run("systemd-run", toolArguments(request.command))).stdout };
   }
   if (request.do === "service") return setOwnService(request);
-  if (request.do === "firewall") return setFirewall(request);
+  if (request.do === "network") return setNetwork(request);
   if (request.do === "maps") return listDeletedMappings(request.pids);
   const { uid, gid } = lstatSync(SOCKET);
   if (request.do === "volume") {

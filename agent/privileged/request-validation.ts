@@ -1,4 +1,4 @@
-import { isIP, isIPv4 } from "node:net";
+import { isIP } from "node:net";
 import { dirname } from "node:path";
 
 import {
@@ -9,7 +9,7 @@ import {
   type StreamingRequest,
   UNIT_SIGNALS,
   type BridgePort,
-  type FirewallRequest,
+  type NetworkRequest,
   type InstallOsRequest,
   type LvmRequest,
   type OwnService,
@@ -20,8 +20,7 @@ import {
   type VolumeRequest,
 } from "#agent/ports/privileged.ts";
 import { RUNTIMES } from "./container-config.ts";
-import { NAMES_MAX } from "./container-network.ts";
-import { areFirewallRules } from "./firewall.ts";
+import { block, ipv4, numberIn } from "./network/literals.ts";
 import { BRIDGE_NAME, TAP_NAME } from "./tap-devices.ts";
 import { isSandbox } from "./systemd-units.ts";
 import { isVolumeOf } from "./lvm-volumes.ts";
@@ -36,7 +35,7 @@ const KINDS = [
   "weigh",
   "limit",
   "fence",
-  "firewall",
+  "network",
   "maps",
   "lvm",
   "volume",
@@ -88,7 +87,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | StreamingR
   if (kind === "tap") return readTap(request);
   if (kind === "install") return readInstall(request);
   if (kind === "service") return readOwnService(request);
-  if (kind === "firewall") return readFirewall(request);
+  if (kind === "network") return request as unknown as NetworkRequest; // See network/literals.ts.
   if (kind === "pause") return readPause(request);
   if (kind === "maps") return readMaps(request);
   if (kind === "fence") {
@@ -184,11 +183,6 @@ function readOwnService({ unit, to }: UntrustedFields): OwnServiceRequest {
   return { do: "service", unit, to: { command, workDir } };
 }
 
-function readFirewall({ to }: UntrustedFields): FirewallRequest {
-  check(to === null || areFirewallRules(to), "bad firewall rules");
-  return { do: "firewall", to };
-}
-
 function readMaps({ pids }: UntrustedFields): PrivilegedRequest {
   check(
     Array.isArray(pids) && pids.length <= MAPPED_PIDS_MAX && pids.every(Number.isSafeInteger),
@@ -263,20 +257,12 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
   }
 }
 
-function checkNetwork({ ports, names }: UntrustedFields): void {
-  const isPort = (port: unknown): boolean => isUint16(port) && port > 0;
-  const isAddress = (address: unknown): boolean => typeof address === "string" && isIPv4(address);
-  const isForwarded = ({ address, port, to }: UntrustedFields): boolean =>
-    (address === null || isAddress(address)) && isPort(port) && isPort(to);
-  const isName = ({ name, port, to }: UntrustedFields): boolean => {
-    const target = to as UntrustedFields;
-    const isHostName = typeof name === "string" && /^[\w.-]{1,253}$/.test(name);
-    return (
-      isHostName && (port === null || isPort(port)) && isAddress(target["address"]) && isPort(target["port"])
-    );
-  };
-  check(Array.isArray(ports) && ports.length > 0 && ports.every(isForwarded), "bad container ports");
-  check(Array.isArray(names) && names.length <= NAMES_MAX && names.every(isName), "bad name list");
+function checkNetwork({ address, subnet, tag, port, names }: UntrustedFields): void {
+  const isName = ({ name, address }: UntrustedFields): boolean =>
+    typeof name === "string" && /^\w[\w.-]{0,252}$/.test(name) && ipv4(address as string) !== "";
+  check(numberIn(block(subnet as string), ipv4(address as string)) !== null, "bad container address");
+  check(typeof tag === "string" && /^(?:\d{3})?$/.test(tag) && isUint16(port), "bad container network");
+  check(Array.isArray(names) && names.every(isName), "bad name list");
 }
 
 function checkProcess({ user, cwd, environment, stopSignal }: UntrustedFields): void {

@@ -1,4 +1,3 @@
-import { createHash } from "node:crypto";
 import { isIP } from "node:net";
 import { basename, dirname } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -15,6 +14,7 @@ import {
 import { containerLaunchCommand } from "./container-config.ts";
 import type { Installation } from "./os-definitions.ts";
 import { SIGNAL_PIPES_LAUNCHER, SIGNAL_PIPES_MOUNT_POINT } from "./signal-pipes.ts";
+import { userOf } from "./unit-users.ts";
 
 // The transient units that the helper starts, as arguments of systemd-run(1).
 
@@ -22,12 +22,6 @@ import { SIGNAL_PIPES_LAUNCHER, SIGNAL_PIPES_MOUNT_POINT } from "./signal-pipes.
 export const isSandbox = (unit: string): boolean => unit.startsWith("sandbox-");
 
 export const serviceOf = (unit: string): string => `muster-${unit}.service`;
-
-/** Derives a unit's UID and GID in the unassigned range 0x70000000-0x7fffffff (systemd: docs/UIDS-GIDS). */
-export function userOf(unit: string): number {
-  const hash = createHash("sha256").update(unit).digest().readUInt32BE();
-  return 0x70_00_00_00 + (hash & 0x0f_ff_ff_ff);
-}
 
 /**
  * The order in which the kernel kills processes when memory runs out, highest first. A score counts as that many
@@ -462,24 +456,28 @@ export function fenceArguments(directory: string): readonly string[] {
   );
 }
 
-export const FIREWALL_SCRIPT = fileURLToPath(new URL("./firewall.sh", import.meta.url));
-export const FIREWALL_SERVICE = serviceOf("firewall");
+export const NETWORK_SERVICE = serviceOf("network");
 
-/** Returns the systemd-run arguments for the unit that restores the firewall rules. They outlast it. */
-export function firewallArguments(): readonly string[] {
+/** Returns the systemd-run arguments for network/keeper.sh. It stops after the workloads, which use its tunnel. */
+export function networkArguments(command: readonly string[]): readonly string[] {
   const properties = [
     "NoNewPrivileges=yes",
-    "CapabilityBoundingSet=CAP_NET_ADMIN",
-    "ProtectSystem=strict",
+    // The legacy iptables needs CAP_NET_RAW.
+    "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW",
+    "ProtectSystem=full",
     "ProtectHome=yes",
-    "PrivateDevices=yes",
-    "Restart=always",
-    "RestartSec=1",
+    "DevicePolicy=closed",
+    "DeviceAllow=/dev/net/tun rw",
+    `OOMScoreAdjust=${OOM_SCORES.proxy}`,
+    "Restart=on-failure",
+    "RestartForceExitStatus=SIGTERM",
+    "RestartSec=100ms",
     "StartLimitIntervalSec=0",
+    "Before=network.target",
   ];
   return runArguments(
-    ["--collect", `--unit=${FIREWALL_SERVICE}`, "--description=keeps muster's rules for workload ports"],
+    ["--collect", `--unit=${NETWORK_SERVICE}`, "--description=keeps the network of muster's workloads"],
     properties,
-    ["/bin/bash", FIREWALL_SCRIPT, "keep"],
+    command,
   );
 }

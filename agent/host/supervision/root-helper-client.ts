@@ -58,11 +58,12 @@ export function privilegedClient(socket: string): Privileged {
  * Picks a root helper request's queue. Signals fence workloads and starts race a lease, so each has its own. Instances
  * also have one, so that databases do not wait behind hundreds of them.
  */
-function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" | "instances" | "others" {
+function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" | "instances" | "network" | "others" {
   if (request.do === "signal" || request.do === "service") return "signals";
   if (request.do === "start" || request.do === "tap" || request.do === "fence") return "starts";
   if (request.do === "lvm" || request.do === "volume" || request.do === "weigh") return "storage";
-  if (request.do === "firewall" || request.do === "maps") return "others";
+  if (request.do === "network") return "network";
+  if (request.do === "maps") return "others";
   return request.unit.startsWith("instance-") ? "instances" : "others";
 }
 

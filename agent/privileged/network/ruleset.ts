@@ -1,0 +1,288 @@
+import type { NetworkPlan } from "#agent/ports/privileged.ts";
+import { UNIT_USERS, userOf } from "#agent/privileged/unit-users.ts";
+import * as text from "./literals.ts";
+import { MARKS, type NetworkNames } from "./names.ts";
+
+// The host's nftables table. An `accept` ends only its own chain, so the host's firewall still applies.
+
+type Chains = Readonly<Record<string, readonly string[]>>;
+
+const SYN = "tcp flags & (syn | ack | rst | fin) == syn";
+const DNS = "meta l4proto { tcp, udp } th dport 53";
+const KNOWN = "ct state established,related accept";
+const CHECKED = `meta mark set meta mark | ${MARKS.checked}`;
+/** The devices of all agents on this machine, each of which filters its own containers. */
+const OURS = '"muster*"';
+
+/** Returns the nft(8) script that replaces the table in one transaction. */
+export function rulesetOf(plan: NetworkPlan, names: NetworkNames): string {
+  const chains = {
+    ...filterChains(plan, names),
+    ...serviceChains(plan, names),
+    ...entranceChains(plan, names),
+    ...programChains(),
+  };
+  return [
+    `add table inet ${names.table}`,
+    `delete table inet ${names.table}`,
+    `table inet ${names.table} {`,
+    ...setsOf(plan),
+    ...Object.entries(chains).map(([name, rules]) => `chain ${name} {\n\t${rules.join("\n\t")}\n}`),
+    "}\n",
+  ].join("\n");
+}
+
+/** Whether the host passes packets to containers, its own or other hosts'. */
+export const isForwarding = ({ containers, published }: NetworkPlan): boolean =>
+  containers.length + published.length > 0;
+
+const keyOfElement = (element: string): string => element.replace(/ : .*/, "");
+
+function setsOf(plan: NetworkPlan): readonly string[] {
+  const { containers, published } = plan;
+  const set = (name: string, type: string, elements: readonly string[], flags = ""): string => {
+    const content = elements.length === 0 ? "" : ` elements = { ${[...new Set(elements)].join(", ")} };`;
+    return `${type.includes(":") ? "map" : "set"} ${name} { type ${type};${flags}${content} }`;
+  };
+  const ranges = (name: string, type: string, elements: readonly string[]): string =>
+    set(name, type, elements, " flags interval; auto-merge;");
+  const byFamily = (name: string, networks: readonly string[]): string[] => [
+    ranges(`${name}4`, "ipv4_addr", networks.map(text.network).filter((one) => !text.isIpv6(one))),
+    ranges(`${name}6`, "ipv6_addr", networks.filter(text.isIpv6)),
+  ];
+  const perContainer = (elementsOf: (one: (typeof containers)[number], own: string) => readonly string[]) =>
+    containers.flatMap((one) => elementsOf(one, text.ipv4(one.address)));
+  const forwarded = (isPrivate: boolean): string[] =>
+    perContainer(({ ports }, own) =>
+      ports
+        .filter((one) => one.isPrivate === isPrivate)
+        .map(({ port, to }) => `${text.port(port)} : ${own} . ${text.port(to)}`),
+    );
+  const open = published.filter(({ isLoopback }) => !isLoopback);
+  const own = new Set(containers.map(({ address }) => address));
+  return [
+    ...byFamily("hosts", plan.hosts),
+    ...byFamily("admitted", plan.admitted),
+    ranges("overlay", "ipv4_addr", [plan.serviceBlock, ...plan.subnets].map(text.block)),
+    ranges("private_ports", "inet_service", plan.privatePorts.map(text.unprivilegedRange)),
+    ranges("direct_ports", "inet_service", plan.directPorts.map(text.range)),
+    ranges("application_ports", "inet_service", plan.applicationPorts.map(text.range)),
+    set("public_ports", "inet_proto . inet_service", [
+      ...plan.publicPorts.map((port) => `tcp . ${text.port(port)}`),
+      ...open.map(({ protocol, port }) => `${text.protocol(protocol)} . ${text.port(port)}`),
+    ]),
+    set("uses", "ipv4_addr . ipv4_addr", perContainer(({ services }, from) => services.map((to) => `${from} . ${text.ipv4(to)}`))),
+    set("host_ports", "ipv4_addr . inet_service", perContainer(({ hostPorts }, from) => hostPorts.map((to) => `${from} . ${text.port(to)}`))),
+    set("callers", "ipv4_addr . ipv4_addr", perContainer(({ callers }, to) => callers.map((from) => `${text.block(from)} . ${to}`)), " flags interval;"),
+    set("hairpin", "ipv4_addr . ipv4_addr", perContainer((_, one) => [`${one} . ${one}`])),
+    set(
+      "published_backends",
+      "ipv4_addr . inet_proto . inet_service",
+      published.flatMap(({ protocol, to, backends }) =>
+        backends.filter((one) => own.has(one)).map((one) => `${one} . ${text.protocol(protocol)} . ${text.port(to)}`),
+      ),
+    ),
+    set(
+      "program_ports",
+      "uid . inet_service",
+      plan.programs.flatMap(({ uuid, ports }) => ports.map((port) => `${userOf(`instance-${uuid}`)} . ${text.port(port)}`)),
+    ),
+    set("private_forwards", "inet_service : ipv4_addr . inet_service", forwarded(true)),
+    set("public_forwards", "inet_service : ipv4_addr . inet_service", forwarded(false)),
+    set("private_forwards_ports", "inet_service", forwarded(true).map(keyOfElement)),
+    set("public_forwards_ports", "inet_service", forwarded(false).map(keyOfElement)),
+  ];
+}
+
+function filterChains({ subnet, serviceBlock }: NetworkPlan, names: NetworkNames): Chains {
+  const [containers, tunnel] = [`"${names.container}*"`, `"${names.tunnel}"`];
+  const isNamed = "ct original ip saddr . ct original ip daddr @uses accept";
+  return {
+    arriving: [
+      "type filter hook prerouting priority mangle",
+      `iifname ${containers} meta nfproto ipv6 drop`,
+      `iifname ${containers} ct state new fib saddr . iif oif missing drop`,
+      // `route_localnet` would otherwise open the host's loopback.
+      `iifname "${names.prefix}*" ip daddr 127.0.0.0/8 drop`,
+      `iifname ${tunnel} ct mark set ct mark | ${MARKS.tunnel}`,
+      `iifname ${OURS} ct direction reply ct mark & ${MARKS.tunnel} != 0 meta mark set meta mark | ${MARKS.tunnel}`,
+      `iifname != ${OURS} iifname != "lo" ip daddr { ${text.block(subnet)}, ${text.block(serviceBlock)} } drop`,
+    ],
+    input: [
+      "type filter hook input priority filter",
+      `iifname ${containers} ${CHECKED} goto container_to_host`,
+      `${SYN} ${CHECKED} tcp dport @private_ports goto admit`,
+    ],
+    admit: [
+      'iifname "lo" accept',
+      `iifname ${OURS} accept`,
+      "ip saddr @admitted4 accept",
+      "ip6 saddr @admitted6 accept",
+      "tcp dport @direct_ports ip saddr @hosts4 accept",
+      "tcp dport @direct_ports ip6 saddr @hosts6 accept",
+      "counter drop",
+    ],
+    container_to_host: [
+      KNOWN,
+      isNamed,
+      "ip saddr . tcp dport @host_ports accept",
+      "meta l4proto . th dport @public_ports accept",
+      `${DNS} accept`,
+      "icmp type echo-request accept",
+      "counter drop",
+    ],
+    forward: [
+      "type filter hook forward priority filter",
+      `iifname != "${names.prefix}*" oifname != "${names.prefix}*" accept`,
+      CHECKED,
+      "tcp flags syn tcp option maxseg size set rt mtu",
+      KNOWN,
+      "ct state invalid drop",
+      `iifname ${containers} goto from_container`,
+      "ct status dnat accept",
+      `iifname ${OURS} oifname ${containers} goto to_container`,
+      "counter drop",
+    ],
+    from_container: [
+      isNamed,
+      "ct original ip daddr @overlay counter drop",
+      `${DNS} accept`,
+      "ip daddr 169.254.0.0/16 counter drop",
+      "ct original ip daddr != @hosts4 accept",
+      "meta l4proto { tcp, udp } meta l4proto . ct original proto-dst @public_ports accept",
+      "icmp type echo-request accept",
+      "counter drop",
+    ],
+    to_container: [
+      "ip daddr . meta l4proto . th dport @published_backends accept",
+      "ip saddr . ip daddr @callers accept",
+      "counter drop",
+    ],
+  };
+}
+
+/** Returns the rule that sends new connections to the backends in turn, or none if there is no backend. */
+function balancing(match: string, backends: readonly string[], port?: number): readonly string[] {
+  if (backends.length === 0) return [];
+  const slots = backends.map((one, slot) => `${slot} : ${text.ipv4(one)}`).join(", ");
+  const target = `numgen inc mod ${backends.length} map { ${slots} }`;
+  return [`${match} dnat ip to ${target}${port === undefined ? "" : ` : ${text.port(port)}`}`];
+}
+
+/** Returns the rule that picks a chain by a key, or none if there is no chain. */
+function dispatching(key: string, chains: readonly (readonly [value: string, chain: string])[]): readonly string[] {
+  const verdicts = chains.map(([value, chain]) => `${value} : jump ${chain}`);
+  return chains.length === 0 ? [] : [`${key} vmap { ${verdicts.join(", ")} }`];
+}
+
+function serviceChains({ services, subnet, resolver }: NetworkPlan, names: NetworkNames): Chains {
+  const [containers, gateway] = [`"${names.container}*"`, text.gatewayOf(subnet)];
+  const chainOf = (address: string): string => `service_${text.ipv4(address).replaceAll(".", "_")}`;
+  const perService = services.map(({ address, proxy, backends }) => {
+    const ports = proxy?.ports ? `tcp dport { ${proxy.ports.map((one) => text.port(one)).join(", ")} }` : "meta l4proto tcp";
+    const proxied = proxy ? [`${ports} dnat ip to ${text.ipv4(proxy.address)}:${text.port(proxy.port)}`] : [];
+    const rules = [...proxied, ...balancing("meta nfproto ipv4", backends), `ip protocol icmp dnat ip to ${gateway}`];
+    return [chainOf(address), rules] as const;
+  });
+  const toResolver = resolver === null ? [] : [text.ipv4(resolver)];
+  return {
+    ...Object.fromEntries(perService),
+    services: [
+      "type nat hook prerouting priority dstnat - 10",
+      `iifname != ${containers} accept`,
+      ...dispatching(
+        "ip saddr . ip daddr @uses ip daddr",
+        services.map(({ address }) => [address, chainOf(address)]),
+      ),
+      ...toResolver.map((one) => `ip daddr ${gateway} ${DNS} dnat ip to ${one}`),
+    ],
+    resolving: [
+      "type nat hook input priority 91",
+      // A name server on loopback serves only clients on loopback.
+      ...toResolver.map((one) => `iifname ${containers} ip daddr ${one} ${DNS} snat ip to 127.0.0.1`),
+    ],
+    masquerading: [
+      "type nat hook postrouting priority srcnat - 10",
+      `oifname ${containers} ip saddr 127.0.0.0/8 snat ip to ${gateway}`,
+      `oifname ${containers} ip saddr . ip daddr @hairpin snat ip to ${gateway}`,
+      // The other host accepts only this host's own addresses from the tunnel.
+      `oifname "${names.tunnel}" ct status dnat ip saddr != ${text.block(subnet)} snat ip to ${gateway}`,
+      `ip saddr ${text.block(subnet)} oifname != ${OURS} oifname != "lo" masquerade`,
+    ],
+  };
+}
+
+/**
+ * The ports of the host that lead to containers. Plain NAT would bypass the host's firewall, as Docker's does. So a
+ * connection from outside is not translated at once. Its first packet passes the input rules as for any listening port,
+ * and `admitted` then sends it through the reflector. Arriving from there, it is translated, and the connection's later
+ * packets follow it.
+ */
+function entranceChains(plan: NetworkPlan, { reflector }: NetworkNames): Chains {
+  const [{ address, subnet, published }, forwards] = [plan, isForwarding(plan)];
+  const keyOf = ({ protocol, port }: (typeof published)[number]): readonly [string, string] => [
+    `${text.protocol(protocol)} . ${text.port(port)}`,
+    `published_${protocol}_${port}`,
+  ];
+  const perPort = published.map(
+    (one) => [keyOf(one)[1], balancing(`meta l4proto ${one.protocol}`, one.backends, one.to)] as const,
+  );
+  const [open, local] = [false, true].map((kind) => published.filter(({ isLoopback }) => isLoopback === kind));
+  const served = (open ?? []).filter(({ backends }) => backends.length > 0).map((one) => keyOf(one)[0]);
+  const atClusterAddress = text.isIpv6(text.address(address)) ? [] : [`ip daddr ${address}`];
+  const reflect = `dup to ${text.gatewayOf(subnet)} device "${reflector.out}" drop`;
+  return {
+    ...Object.fromEntries(perPort),
+    ports: [
+      ...atClusterAddress.map((at) => `${at} dnat ip to tcp dport map @private_forwards`),
+      "meta nfproto ipv4 dnat ip to tcp dport map @public_forwards",
+      ...dispatching("meta l4proto . th dport", (open ?? []).map(keyOf)),
+    ],
+    admitted: [
+      // The kernel runs a NAT chain after the filters, and only for a connection's first packet.
+      "type nat hook input priority 90",
+      // Only a SYN counts, because a stateless firewall passes all other packets.
+      "meta l4proto tcp tcp flags & (syn | ack | rst | fin) != syn accept",
+      ...[
+        ...atClusterAddress.map((at) => `${at} tcp dport @private_forwards_ports`),
+        "tcp dport @public_forwards_ports",
+        ...(served.length === 0 ? [] : [`meta l4proto . th dport { ${served.join(", ")} }`]),
+      ].map((match) => `meta nfproto ipv4 ${match} goto reflect`),
+    ],
+    // A program of the host keeps a port on which it listens.
+    reflect: ["socket wildcard <= 1 accept", ...(forwards ? [`meta nfproto ipv4 ${reflect}`] : [])],
+    entering: ["type nat hook prerouting priority dstnat - 9", `iifname ${OURS} fib daddr type local jump ports`],
+    local: [
+      "type nat hook output priority -110",
+      ...dispatching("ip daddr 127.0.0.0/8 meta l4proto . th dport", (local ?? []).map(keyOf)),
+      "fib daddr type local jump ports",
+    ],
+  };
+}
+
+/** Matches a new connection of a workload's unit. The load balancer is the one unit that calls all applications. */
+const FROM_PROGRAM = `meta skuid ${UNIT_USERS.first}-${UNIT_USERS.last} meta skuid != ${userOf("balancer-host")} ct state new`;
+
+/** The rule for programs in the guard of keeper.sh. */
+export const PROGRAM_GUARD = `${FROM_PROGRAM} meta mark & ${MARKS.checked} == 0 drop`;
+
+function programChains(): Chains {
+  return {
+    output: [
+      "type filter hook output priority -120",
+      `${FROM_PROGRAM} ${CHECKED} goto from_program`,
+    ],
+    from_program: [
+      `${DNS} ip daddr != @overlay accept`,
+      "ip daddr 169.254.0.0/16 counter drop",
+      "ip6 daddr fe80::/10 counter drop",
+      "ip daddr @overlay counter drop",
+      "tcp dport != @application_ports accept",
+      "meta l4proto != tcp accept",
+      "meta skuid . tcp dport @program_ports accept",
+      "fib daddr type local counter drop",
+      "ip daddr @hosts4 counter drop",
+      "ip6 daddr @hosts6 counter drop",
+    ],
+  };
+}
