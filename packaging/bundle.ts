@@ -226,7 +226,7 @@ export async function bundle(
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   for (const name of [
     "fence-units.sh",
-    "firewall.sh",
+    "network/keeper.sh",
     "container.sh",
     "container-network.sh",
     "definition.sh",
@@ -237,7 +237,7 @@ export async function bundle(
     "check.pl",
     "signal-pipes.pl",
   ])
-    await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
+    await copyFile(join(ROOT, "agent/privileged", name), join(out, basename(name)));
   await cp(join(ROOT, "agent/cli/dev/example"), join(out, "example"), { recursive: true });
   // Declare the module type, or Node parses each file twice to detect it.
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');

@@ -9,6 +9,7 @@ import { Value } from "typebox/value";
 import type { BucketSetting } from "#agent/ports/backup-store.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 
+import { isWorkloadRange } from "#shared/model/network-range.ts";
 import {
   parseApiListener,
   parseNetwork,
@@ -73,6 +74,11 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
     parseSocketAddress(item) ?? `${item} is not ADDR:PORT (an IP address, IPv6 in brackets, and a port)`;
   const network = (item: string): Network | string =>
     parseNetwork(item) ?? `${item} is not a network like 10.0.0.0/8`;
+  const rangeOf = (item: string): string | null => {
+    if (isWorkloadRange(item)) return item;
+    if (item !== "auto") addProblem("workload_network", `${item} is neither auto nor a private /12, like 10.208.0.0/12`);
+    return null;
+  };
 
   const dataDir = resolve(text("data_dir"));
   const path = (key: SettingKey, fallback: string): string => resolve((values[key] as string) ?? fallback);
@@ -137,10 +143,11 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       ipv6: values.balancer_ipv6 as Config["balancing"]["ipv6"],
       trusted: parseList("trusted_proxies", parseCidr).flat(),
     },
-    admittedNetworks:
-      list("workload_ports_from").length === 0
-        ? null
-        : parseList("workload_ports_from", parseAdmitted).flat(),
+    network: {
+      admitted: parseList("workload_ports_from", parseAdmitted).flat(),
+      range: rangeOf(text("workload_network")),
+      hasDirectDatabases: values.database_network === "direct",
+    },
     sentinel: {
       listen: parseList("sentinel.listen", socketAddress),
       passwordFile: optionalPath("sentinel.password_file"),

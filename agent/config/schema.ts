@@ -219,7 +219,16 @@ const TABLE = {
     "networks (CIDR) whose forwarding headers, such as X-Forwarded-For, the load balancer passes on; see docs/guides/SITES.md",
   ),
   workload_ports_from: list(
-    "who may connect to instance and replica ports: members, and further networks (CIDR); an empty list admits everyone; see docs/guides/NETWORKS.md",
+    "the networks (CIDR) that may connect to private ports, such as those of replicas, beside the cluster's members; see docs/guides/NETWORKS.md",
+  ),
+  workload_network: text(
+    "the private /12 for the addresses of containers; auto avoids the hosts' routes; only for the whole cluster",
+    "auto",
+  ),
+  database_network: choice(
+    "whether replicas and proxies talk through the encrypted tunnel, or directly over a network that you trust; only for the whole cluster",
+    ["tunnel", "direct"],
+    "tunnel",
   ),
   deployer_images_mb: integer(
     "the space that the images of each deployer may take, in MiB; only for the whole cluster; see docs/reference/SECURITY.md",

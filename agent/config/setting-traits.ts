@@ -63,6 +63,8 @@ export const TRAITS: Readonly<Record<SettingKey, Traits>> = {
   balancer_threads: LIVE,
   trusted_proxies: LIVE,
   workload_ports_from: LIVE,
+  workload_network: CLUSTER_ONLY,
+  database_network: CLUSTER_ONLY,
   deployer_images_mb: CLUSTER_ONLY,
   image_retention: CLUSTER_ONLY,
   "acme.accept_terms": CLUSTER_ONLY,

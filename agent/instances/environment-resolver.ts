@@ -4,6 +4,7 @@ import { listenerFor, listenersOn } from "#agent/host/supervision/listening-sock
 import { HostDelay } from "#agent/lib/host-delay.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Logins, Secrets } from "#agent/ports/database-logins.ts";
+import type { InstanceNetwork } from "#agent/ports/network.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { proxyAccessOf, type ProxyAccess } from "#shared/databases/connection-url.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
@@ -15,7 +16,8 @@ import { secretContext } from "#shared/registry/records/secret.ts";
 import { deliveryOf, gotAnother, type Delivery, type SecretValue } from "./drivers/delivered-secrets.ts";
 import type { Provisions } from "./drivers/driver-interface.ts";
 import { listeningOf } from "#shared/instances/listen-addresses.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { isIn } from "#shared/cluster/network/attachments.ts";
+import { hasOwnNetwork } from "#shared/model/container-network.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { databaseNamed, isDatabaseName } from "#shared/registry/queries/databases.ts";
@@ -32,6 +34,7 @@ interface Deps {
   readonly proxyAddress: () => string;
   /** This host's address in the cluster, at which its load balancers serve `{ address: NAME }`. */
   readonly ownAddress: () => string;
+  readonly network?: InstanceNetwork;
   readonly clock: Pick<Clock, "sleep" | "monotonicMs">;
 }
 
@@ -95,16 +98,21 @@ export class EnvironmentResolver {
     };
   }
 
-  /** Returns where an instance listens on this host, and where its names lead. */
-  networkOf(instance: Instance): Pick<Provisions, "listenAddress" | "privateAddress" | "names"> {
-    const { registry, ownAddress } = this.#deps;
-    const names = (instance.uses ?? []).map((name) => {
-      const database = isDatabaseName(registry.state, name) ? this.#database(name) : null;
-      const { host: address, port } = database ?? this.#address(name);
-      // A workload's load balancer dispatches by port, so its ports may change while the container runs.
-      return { name, port: database && ENGINES[database.engine].usualPort, to: { address, port } };
-    });
-    return { ...listeningOf(instance, ownAddress()), names };
+  /** Returns where an instance listens on this host, and lets it reach what it names. */
+  async networkOf(instance: Instance): Promise<Pick<Provisions, "listenAddress" | "privateAddress" | "attach">> {
+    const { network, ownAddress } = this.#deps;
+    const listening = listeningOf(instance, ownAddress());
+    if (network === undefined) return listening;
+    for (const name of instance.uses ?? []) if (isDatabaseName(this.#deps.registry.state, name)) this.#database(name);
+    if (hasOwnNetwork(instance)) return { ...listening, attach: (ports) => network.attach(instance, ports) };
+    await network.admit(instance);
+    return listening;
+  }
+
+  /** Whether a container's address is outside this host's subnet, which has changed. */
+  isFormerAddress(address: string): boolean {
+    const subnet = this.#deps.network?.subnet ?? null;
+    return subnet !== null && !isIn(subnet, address);
   }
 
   /**

@@ -191,7 +191,7 @@ export class InstanceReconciler implements AsyncDisposable {
 
   #updateReport(outcome: ReconcileOutcome): void {
     this.#outcome = outcome;
-    const { state, why = "", limits, port, furtherPorts, isHeld, exposure, outdated, lost = [] } = outcome;
+    const { state, why = "", limits, port, furtherPorts, address, isHeld, exposure, outdated, lost = [] } = outcome;
     const before = JSON.stringify(this.#report);
     const instance = this.#instance;
     const { memory, vcpus } = limits ?? { memory: instance?.memory.max ?? 0, vcpus: instance?.vcpus ?? 0 };
@@ -199,6 +199,7 @@ export class InstanceReconciler implements AsyncDisposable {
     const more = {
       ...(port === undefined ? {} : { port }),
       ...(furtherPorts && { furtherPorts }),
+      ...(address && { address }),
       ...(this.#steps.lastExit === null ? {} : { end: this.#steps.lastExit }),
       ...(state === "failed" && !outcome.hasRun && { hasFailedToStart: true as const }),
       ...(lost.length === 0 ? {} : { lost: [...lost] }),

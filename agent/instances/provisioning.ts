@@ -87,7 +87,7 @@ export function provisioningOf(
         ...(delivery && { delivery: withDatabasePorts(registry.state, instance, delivery) }),
         params,
         ...withFiles(resolved.secretFiles, files),
-        ...environment?.networkOf(instance),
+        ...(await environment?.networkOf(instance)),
         needsIsolation,
         takesCommands: isStored,
         ...(imageDirectory !== undefined && { imageDirectory }),
@@ -97,6 +97,7 @@ export function provisioningOf(
       host.exposureOf(instance, { ...desired, ...decryptValues({ params: desired.params }, cipher) }),
     usesFormerAddress(instance, status) {
       const { host, kind } = instance;
+      if (status.address !== undefined && environment?.isFormerAddress(status.address) === true) return true;
       if (status.delivery === undefined || INSTANCE_KINDS[kind].isVm) return false;
       if (hasFormerDatabasePort(registry.state, status.delivery)) return true;
       const { addrIndex = 0 } = registry.state.members.get(host ?? "") ?? {};

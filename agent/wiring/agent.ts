@@ -28,7 +28,7 @@ import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { systemdStatusLine } from "#agent/host/systemd/status-line.ts";
 import type { Databases } from "#agent/databases/host-databases.ts";
 import { ReplicaSetCreator } from "#agent/databases/tasks/provision-replica-set.ts";
-import type { WorkloadFirewall } from "#agent/host/firewall/workload-firewall.ts";
+import type { WorkloadNetwork } from "#agent/host/network/workload-network.ts";
 import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { isHostShutdown, type StopCause } from "#agent/host/systemd/stop-cause.ts";
 import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
@@ -39,8 +39,8 @@ import { restartTriggers } from "./restart-triggers.ts";
 import {
   openBalancers,
   openDatabases,
-  openFirewall,
   openInstances,
+  openNetwork,
   openProxy,
   openSentinel,
   openServices,
@@ -122,14 +122,14 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const cluster = await startClusterComponents(base, host);
   let ending: StopCause | "in_process" = "stop";
   const willRestart = async () => ending === "in_process" || ending === "restart";
-  const { instances, reports, ...files } = await openInstances(base, cluster);
-  const balancers = await openBalancers(base, cluster, instances);
+  const network = stack.use(await openNetwork(base, host, cluster));
+  const { instances, reports, ...files } = await openInstances(base, cluster, network);
+  const balancers = await openBalancers(base, cluster, instances, network);
   const databases = await openDatabases(base, cluster, { willRestart, files: files.imageFiles });
   const services = await openServices(base, host, cluster, databases);
   const proxy = await openProxy(base, cluster);
-  const firewall = stack.use(openFirewall(base, host, cluster, reports));
   const bounded = startBoundingData(base, cluster, { instances, databases }, files.imageFiles);
-  const served = { ...files, ...bounded, services, certificate, instances, reports, databases, firewall };
+  const served = { ...files, ...bounded, services, certificate, instances, reports, databases, network };
   const updates = startReplacedFileMonitor(base, cluster, { databases, instances, balancers, proxy });
   const api = await buildApi(base, host, cluster, { ...served, balancers, outdated: updates.monitor });
 
@@ -291,7 +291,8 @@ async function startWorkloads(
   { replica, mesh, membership, logins, engines }: ClusterComponents,
   { bootstrap }: ApiComponents,
   {
-    firewall,
+    network,
+    reports,
     databases,
     instances,
     balancers,
@@ -302,7 +303,8 @@ async function startWorkloads(
     updates,
     taskHandlers = () => [],
   }: {
-    readonly firewall: WorkloadFirewall;
+    readonly network: WorkloadNetwork;
+    readonly reports: InstanceHealthMonitor;
     readonly databases: Databases;
     readonly instances: InstanceManager;
     readonly balancers: Balancers;
@@ -314,7 +316,7 @@ async function startWorkloads(
     readonly taskHandlers?: BuildTaskHandlers;
   },
 ): Promise<void> {
-  await firewall.start({ isMember: isMember(bootstrap.state) });
+  await network.start(reports, { isMember: isMember(bootstrap.state) });
   stack.use(databases);
   await databases.start();
   await stack.use(instances).start();

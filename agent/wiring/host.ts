@@ -26,7 +26,7 @@ import type { LiveSettings } from "#agent/config/live-settings.ts";
 // - peer-key.json: the host's key. login-keys/: encryption keys for database logins.
 // - api-certificate.pem, api-cross-certificate.pem, api-key.pem.
 // - cluster-settings.json: a copy of the registry's settings for this host.
-// - firewall.json: whom `workload_ports_from` last admitted, and to which ports.
+// - network.json: the containers' addresses, and the last plan of the workloads' network.
 // - hardware.json: processor and hypervisor, read once per boot.
 // - engines/: each database's local state.
 // - kept-output/: the output of instances that this host no longer runs.

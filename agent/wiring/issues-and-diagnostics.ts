@@ -4,7 +4,7 @@ import type { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
 import type { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
 import { CERTIFICATE_FILE } from "#agent/api/tls/load-or-create-certificate.ts";
 import type { Databases } from "#agent/databases/host-databases.ts";
-import type { WorkloadFirewall } from "#agent/host/firewall/workload-firewall.ts";
+import type { NetworkHealth } from "#agent/ports/network.ts";
 import type { RegistryImages } from "#agent/instances/images/registry-images.ts";
 import type { Balancers } from "#agent/instances/balancers/host-balancers.ts";
 import type { InstanceManager } from "#agent/instances/instance-manager.ts";
@@ -39,7 +39,7 @@ export interface LocalWorkloads {
   readonly keptOutputs: Pick<KeptOutputs, "list" | "locationOf">;
   readonly images: Pick<RegistryImages, "lostFiles">;
   readonly storeBackups: StoreBackupHealth;
-  readonly firewall: Pick<WorkloadFirewall, "issues">;
+  readonly network: NetworkHealth;
   readonly outdated: Pick<ReplacedFileMonitor, "issues" | "on">;
   readonly leftoverMonitor: Pick<LeftoverMonitor, "issues">;
 }
@@ -64,14 +64,14 @@ export function openIssues(
     readonly authority: Pick<ClusterCa, "isUnreadable">;
   },
 ) {
-  const { databases, reports: instances, images, backups, storeBackups, firewall, keptOutputs } = parts;
+  const { databases, reports: instances, images, backups, storeBackups, network, keptOutputs } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
   const certificate = () => {
     const { notAfter, maker, forbidden } = parts.certificate;
     if (notAfter === null || maker === null) return null;
     return { path, notAfter, origin: maker, forbidden, lacksKey: parts.authority.isUnreadable };
   };
-  const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
+  const known = { self: mesh.self, registry, membership, inventory, clock, certificate, network };
   const own = {
     engines,
     databaseBackups,
@@ -80,7 +80,6 @@ export function openIssues(
     logins,
     backups,
     storeBackups,
-    firewall,
     outdated: parts.outdated,
     leftoverMonitor: parts.leftoverMonitor,
     log: part("issues"),

@@ -24,11 +24,12 @@ import { Services } from "#agent/services/service-manager.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { RegistryImages } from "#agent/instances/images/registry-images.ts";
-import { agentListenersOf } from "#agent/config/agent-listeners.ts";
+import { agentListenersOf, tunnelPortOf } from "#agent/config/agent-listeners.ts";
 import type { Config } from "#agent/config/config.ts";
-import { WorkloadFirewall, type FirewallOptions } from "#agent/host/firewall/workload-firewall.ts";
-import type { LocalInstances } from "#agent/ports/instances.ts";
-import { FIREWALL_RULES_FILE } from "#agent/ports/privileged.ts";
+import { rootAccessOf } from "#agent/host/network/root-access.ts";
+import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
+import { WorkloadNetwork, type NetworkOptions } from "#agent/host/network/workload-network.ts";
+import type { InstanceNetwork } from "#agent/ports/network.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { replicaCertificates } from "#agent/api/tls/replica-certificates.ts";
 import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
@@ -105,9 +106,11 @@ export async function openBalancers(
   { config, settings, clock, part, timings }: WiringContext,
   { replica, membership, mesh, openRequests, logins }: ClusterComponents,
   host: InstanceManager,
+  network: InstanceNetwork,
 ): Promise<Balancers> {
   const deps = {
     host,
+    network,
     registry: replica,
     membership,
     openRequests,
@@ -134,17 +137,12 @@ export async function openBalancers(
 }
 
 /** Opens this host's instance subsystem without starting or touching any instance. */
-export async function openInstances(base: WiringContext, cluster: ClusterComponents) {
+export async function openInstances(base: WiringContext, cluster: ClusterComponents, network: InstanceNetwork) {
   const { config, settings, clock, part, timings } = base;
   const { replica, leaseManager, membership, mesh, logins } = cluster;
-  const common = { registry: replica, clock, log: part("instances"), transport: mesh };
-  const listen = settings.options(({ database }) => ({ addresses: database.portListen }));
+  const common = { registry: replica, clock, log: part("instances"), transport: mesh, network };
   const ownAddress = (): string => replica.state.members.get(mesh.self)?.addr ?? "";
-  const proxyAddress = (): string => {
-    const own = ownAddress();
-    const isServed = listen.addresses.some((one) => [own, "0.0.0.0", "::"].includes(one));
-    return isServed ? own : (listen.addresses[0] ?? own);
-  };
+  const proxyAddress = (): string => proxyAddressOf(base, cluster);
   const archive = openStoreBackups(base, cluster, (file, signal): Promise<string> =>
     images.files.fetch(file, signal),
   );
@@ -218,24 +216,44 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
   };
 }
 
-/** Creates the guard of instance and replica ports. Changes no rule yet. */
-export function openFirewall(
-  { settings, clock, part }: WiringContext,
-  { inventory }: Host,
-  { replica: registry, membership, mesh }: ClusterComponents,
-  instances: LocalInstances,
-): WorkloadFirewall {
-  const select = (config: Config): FirewallOptions => ({
-    networks: config.admittedNetworks,
-    ownPorts: agentListenersOf(config).map(({ port }) => port),
-    hasPrivatePorts: config.database.isPortListenDefault,
-    file: join(config.dataDir, "firewall.json"),
-    loadedFile: FIREWALL_RULES_FILE,
-  });
-  const deps = { registry, membership, inventory, instances, findPrivileged, clock, self: mesh.self };
-  const firewall = new WorkloadFirewall({ ...deps, log: part("firewall") }, settings.options(select));
-  settings.watch(select, () => firewall.refresh());
-  return firewall;
+/** Returns the address at which this host's instances reach its database proxy. */
+function proxyAddressOf({ settings }: WiringContext, { replica, mesh }: ClusterComponents): string {
+  const [own, listen] = [replica.state.members.get(mesh.self)?.addr ?? "", settings.config.database.portListen];
+  return listen.some((one) => [own, "0.0.0.0", "::"].includes(one)) ? own : (listen[0] ?? own);
+}
+
+/** Creates this host's part of the workloads' network. Changes no rule yet. */
+export async function openNetwork(base: WiringContext, { inventory, key }: Host, cluster: ClusterComponents): Promise<WorkloadNetwork> {
+  const [{ config, settings, clock, part }, { replica: registry, membership, mesh }] = [base, cluster];
+  const select = (current: Config): NetworkOptions => {
+    const { admitted: networks, range, hasDirectDatabases, privateListeners } = current.network;
+    const listeners = Object.groupBy(agentListenersOf(current), ({ setting }) => (privateListeners.includes(setting) ? "private" : "open"));
+    const portsOf = (some: typeof listeners.open = []): number[] => [...new Set(some.map(({ port }) => port))];
+    return {
+      networks,
+      range,
+      hasDirectDatabases,
+      agentPorts: portsOf(listeners.open),
+      discoveryPorts: portsOf(listeners.private),
+      tunnelPort: tunnelPortOf(current),
+      hasPrivateProxyPorts: current.database.isPortListenDefault,
+      file: join(current.dataDir, "network.json"),
+    };
+  };
+  const deps = {
+    registry,
+    membership,
+    inventory,
+    root: rootAccessOf(await findPrivileged(), join(config.dataDir, "network")),
+    keys: tunnelKeysOf(key.privateKey.raw),
+    proxyAddress: () => proxyAddressOf(base, cluster),
+    clock,
+    log: part("network"),
+    self: mesh.self,
+  };
+  const network = new WorkloadNetwork(deps, settings.options(select));
+  settings.watch(select, () => network.refresh());
+  return network;
 }
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */

@@ -21,6 +21,7 @@ export const TASK_TEMPLATE_FIELDS = [
   "files",
   "uses",
   "container_port",
+  "host_network",
   "nics",
   "group",
   "stop_timeout_s",

@@ -33,7 +33,7 @@ export type AllocationRequest = Pick<
   Instance,
   "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
 > &
-  Pick<Instance, "hvparams" | "env" | "container_port" | "uses" | "cpuModel"> & {
+  Pick<Instance, "hvparams" | "env" | "host_network" | "uses" | "cpuModel"> & {
     readonly kind: InstanceKind;
     readonly params?: Instance["params"];
     readonly diskTemplate: DiskTemplate;

@@ -1,3 +1,4 @@
+import { hasOwnNetwork } from "#shared/model/container-network.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { siblingHostsOf, groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
@@ -214,7 +215,7 @@ function shapeOf({ registry }: ClusterView, guest: AllocationRequest, known: Ins
     params: fixedPortOf(guest),
     env: [addressesIn(guest.env).length > 0, hasUnprefixedVariables(guest.env)],
     hvparams: guest.hvparams,
-    container_port: guest.container_port,
+    host_network: hasOwnNetwork(guest),
     uses: guest.uses,
     cpuModel: guest.cpuModel,
   };

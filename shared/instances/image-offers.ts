@@ -54,14 +54,14 @@ export function pinImage(view: ClusterView, text: string): Pick<Instance, "syste
 export function offerFor(
   registry: Readonly<RegistryState>,
   host: HostInstances | undefined,
-  instance: Pick<Instance, "system" | "kind" | "env" | "container_port" | "uses">,
+  instance: Pick<Instance, "system" | "kind" | "env" | "nics" | "host_network" | "uses">,
 ): { readonly emulated?: true } | string {
   const { system: image, kind, env, uses = [] } = instance;
   const own = host?.systems.find((one) => one.name === image && one.kind === kind);
   if (own === undefined && registry.images.get(image)?.definition.kind !== kind)
     return `does not offer image ${image} (${kind})`;
   if (hasOwnNetwork(instance) && host?.forwardsPorts === undefined)
-    return "cannot give a container its own network (install nftables and iproute2; before 0.6.0, passt)";
+    return "cannot give a container its own network (install nftables and iproute2)";
   const hasAddresses = addressesIn(env).length > 0 || uses.some((name) => addressTargetOf(registry, name));
   if (hasAddresses && (host?.balancer ?? host?.defaultBalancer) === undefined)
     return "does not run load balancers, which an address needs (install haproxy, and allow images or set balancer_listen)";

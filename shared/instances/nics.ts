@@ -96,3 +96,8 @@ export function withAddresses(
   }
   return assigned;
 }
+
+/** Whether an instance is a VM or a container with a NIC on a bridge of its host. */
+export function isBridgedGuest({ kind, nics }: Pick<Instance, "kind" | "nics">): boolean {
+  return (kind === "vm" || kind === "container") && nics.some(({ link, network }) => (link ?? network) !== null);
+}

@@ -1,3 +1,4 @@
+import { hasOwnNetwork } from "#shared/model/container-network.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { ALL_START_DEFAULTS, type StartDefault } from "#shared/model/start-defaults.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -13,6 +14,7 @@ const MATTERS: Readonly<Record<StartDefault, (instance: Instance, own: string) =
   memory_limit: () => true,
   // A container has always had its own, and QEMU uses none.
   private_ipc: ({ kind }) => kind === "process",
+  private_network: hasOwnNetwork,
 };
 
 /** Whether a process was started without a default. No release has started `uses` or a list of ports on all addresses. */

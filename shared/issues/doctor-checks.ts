@@ -32,6 +32,17 @@ const WORKLOAD_PORTS = new Map([
   ["instance", INSTANCE_PORTS],
 ]);
 
+export interface TunnelProbe {
+  /** `kernel` or `wireguard-go`. */
+  readonly implementation: string;
+  /** The other host's UDP port. */
+  readonly port: number;
+  /** The MTU of this host's device. */
+  readonly mtu: number;
+  /** The size of the largest packet that returned, or null if none did. */
+  readonly passes: number | null;
+}
+
 /** A host's measurements of itself and of its connectivity with a sample of other hosts. */
 export interface DoctorMeasurements {
   readonly host: string;
@@ -53,6 +64,8 @@ export interface DoctorMeasurements {
     readonly responds: boolean;
     readonly rttMs: number | null;
     readonly there: readonly PortProbe[];
+    /** Null or absent if the two hosts have no tunnel. */
+    readonly tunnel?: TunnelProbe | null;
     /** The other host's port probes of this host. Null if it is unresponsive. */
     readonly back: readonly PortProbe[] | null;
   }[];
@@ -62,6 +75,7 @@ export interface DoctorMeasurements {
 export function findingsOf(measured: DoctorMeasurements): Finding[] {
   return [
     checkPorts,
+    checkTunnel,
     checkWorkloadPorts,
     checkDns,
     checkMesh,
@@ -111,9 +125,27 @@ function checkPorts(measured: DoctorMeasurements): Finding[] {
   return [passed("ports", `API and mesh ports are open between this host and ${hosts}${caveat}`)];
 }
 
+function checkTunnel({ host: own, others }: DoctorMeasurements): Finding[] {
+  const probes = others.flatMap(({ host, address, responds, tunnel }) => (tunnel && responds ? { host, address, ...tunnel } : []));
+  const blocked = probes.filter(({ passes }) => passes === null).map(({ host, address, port }): Finding => ({
+    check: "tunnel",
+    text: `${own} gets no reply through the tunnel to ${host} at ${hostInUrl(address)}:${port}`,
+    remedy: `allow ${port}/udp through the firewalls between ${own} and ${host}`,
+  }));
+  if (blocked.length > 0 || probes[0] === undefined) return blocked;
+  const { implementation, mtu } = probes[0];
+  const narrow = probes.filter(({ passes }) => passes !== mtu);
+  const exception =
+    narrow[0] === undefined ? "" : `, but of ${narrow[0].passes} to ${formatNameList(narrow.map(({ host }) => host))}`;
+  const hosts = formatNameList(probes.map(({ host }) => host));
+  return [passed("tunnel", `WireGuard (${implementation}) works to ${hosts}, with an MTU of ${mtu}${exception}`)];
+}
+
 /** Each probed port must be open, so that replicas follow any primary and load balancers reach every instance. */
 function checkWorkloadPorts(measured: DoctorMeasurements): Finding[] {
-  const paths = probedPathsOf(measured);
+  // No rule for these ports would help where the tunnel is blocked.
+  const others = measured.others.filter(({ tunnel }) => tunnel?.passes !== null);
+  const paths = probedPathsOf({ ...measured, others });
   const closed = paths.flatMap(({ from, source, to, probes }) =>
     [...WORKLOAD_PORTS].flatMap(([what, { first, last }]): Finding[] => {
       const failed = probes.filter((one) => one.what === what && one.error !== null);

@@ -10,7 +10,7 @@ import { hostIssues } from "./hosts.ts";
 import { loginTokenIssues } from "./login-tokens.ts";
 import { lostDataIssues } from "./lost-data.ts";
 import { outdatedWorkloadIssues } from "./outdated-workloads.ts";
-import { portAdmissionIssues } from "./port-admission.ts";
+import { networkIssues } from "./network.ts";
 import { settingsIssues } from "./settings.ts";
 import { shardingIssues } from "./sharding.ts";
 import { databaseDefaultIssues } from "./database-defaults.ts";
@@ -45,7 +45,7 @@ const RULES = [
   balancerIssues,
   settingsIssues,
   outdatedWorkloadIssues,
-  portAdmissionIssues,
+  networkIssues,
   backupGapIssues,
   missingKeyIssues,
   uncoveredDataIssues,

@@ -32,7 +32,7 @@ export interface IssueObservation {
   readonly kind: HostIssueKind;
   readonly of: string;
   readonly why: string;
-  readonly cause?: "memory" | "disk" | "election";
+  readonly cause?: "memory" | "disk" | "election" | "clear_text";
   readonly since?: number;
 }
 

@@ -49,6 +49,8 @@ export const ISSUE_KINDS = {
   logins_unreadable: "critical",
   address_wrong: "warning",
   firewall_failed: "warning",
+  tunnel_blocked: "warning",
+  tunnel_missing: "warning",
   balancer_failed: "warning",
   balancer_port_blocked: "warning",
   disk_filling: "warning",
@@ -108,7 +110,6 @@ export const ISSUE_KINDS = {
   versions_differ: "warning",
   host_drained: "warning",
   service_disabled: "warning",
-  workload_ports_public: "warning",
   backups_stay_on_hosts: "warning",
   backups_lack_login_keys: "warning",
   outdated_defaults: "warning",
@@ -122,7 +123,6 @@ type IssueKind = keyof typeof ISSUE_KINDS;
 /** The warnings about a lasting choice of the operator's. They fail no check and raise no alert. */
 export const ADVISORY_KINDS: ReadonlySet<string> = new Set<IssueKind>([
   "rehearsal",
-  "workload_ports_public",
   "backups_stay_on_hosts",
   "backups_lack_login_keys",
   "outdated_defaults",

@@ -224,7 +224,7 @@ function containerNetworkIssues(
       hosts: [name],
       since: null,
       summary: `Host ${name} could not start ${formatNameList(names)} again`,
-      meaning: "A container with container_port or uses needs programs that the host lacks.",
+      meaning: "A container's own network needs programs that the host lacks.",
       remedy: "Install them:",
       command: "apt-get install nftables iproute2",
       on: name,

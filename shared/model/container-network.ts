@@ -1,12 +1,11 @@
 import { Type, type Static } from "typebox";
 
-// The fields that give a container a network of its own.
+// The fields of a container in the workloads' network.
 
 export const CONTAINER_PORTS_MAX = 16;
 const USES_MAX = 64;
-
-/** The addresses of containers with their own network. agent/privileged/container-network.sh assigns them. */
-export const CONTAINER_SUBNET = "169.254.64.0/18";
+const ALIASES_MAX = 16;
+const HOST_NAME = String.raw`^(?!localhost$)\w[\w.-]{0,252}$`;
 
 const SinglePort = Type.Integer({ minimum: 0, maximum: 65_535 });
 export const ContainerPort = Type.Union(
@@ -24,7 +23,7 @@ export const ContainerPort = Type.Union(
 
 export const Uses = Type.Array(
   Type.String({
-    pattern: String.raw`^(?!localhost$)\w[\w.-]{0,252}$`,
+    pattern: HOST_NAME,
     description: "the name of a database, a scaling group or an instance, which must be a valid host name",
   }),
   {
@@ -32,6 +31,13 @@ export const Uses = Type.Array(
     description: "The databases, scaling groups and instances that a container reaches by name.",
   },
 );
+
+export const Aliases = Type.Array(Type.String({ pattern: HOST_NAME, description: "a valid host name" }), {
+  maxItems: ALIASES_MAX,
+  description: "Further names under which the containers that use a workload reach it.",
+});
+
+export const HostNetwork = Type.Boolean({ description: "Whether a container shares the network of its host." });
 
 export interface NetworkFields {
   readonly container_port?: Static<typeof ContainerPort> | undefined;
@@ -43,6 +49,18 @@ export function containerPortsOf({ container_port: given = 0 }: NetworkFields): 
   return [given].flat().filter((port) => port > 0);
 }
 
-export function hasOwnNetwork(fields: NetworkFields): boolean {
+/** Whether an instance has fields that only a container in the workloads' network can have. */
+export function namesPortsOrPeers(fields: NetworkFields): boolean {
   return containerPortsOf(fields).length > 0 || (fields.uses ?? []).length > 0;
+}
+
+interface Networking {
+  readonly kind: string;
+  readonly nics: readonly { readonly link: string | null; readonly network: string | null }[];
+  readonly host_network?: boolean | undefined;
+}
+
+/** Whether an instance is a container in the workloads' network, rather than on a bridge or on its host's. */
+export function hasOwnNetwork({ kind, nics, host_network: isOnHost }: Networking): boolean {
+  return kind === "container" && isOnHost !== true && nics.every(({ link, network }) => (link ?? network) === null);
 }

@@ -2,6 +2,7 @@ import { maskedArguments, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { maskedFiles, whyInvalidFiles } from "./container-mounts.ts";
 import { whyNoBackups } from "./instance-backups.ts";
+import { whyInvalidPublish, type Publish } from "./published-ports.ts";
 import { maskedValues } from "./workload-values.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
 import { whyInvalidVcpus } from "./vcpus.ts";
@@ -21,6 +22,7 @@ interface Subject {
 interface Related {
   readonly volumes?: unknown;
   readonly nics?: unknown;
+  readonly host_network?: unknown;
 }
 
 export interface FieldTraits {
@@ -85,14 +87,23 @@ function isBridged({ nics }: Related): boolean {
 
 function whyNoContainerPort({ kind }: Subject, _port: unknown, spec: Related): string | null {
   if (kind !== "container") return "only a container has a port of its own";
+  if (spec.host_network === true) return "a container on its host's network opens its ports there";
   return isBridged(spec)
     ? "a container in a network or on a bridge has its own address, where it listens on any port"
     : null;
 }
 
+function whyNoPublish(subject: Subject, publish: Publish, spec: Related): string | null {
+  return whyNoContainerPort(subject, publish, spec) ?? whyInvalidPublish(publish);
+}
+
+function whyNoHostNetwork({ kind }: Subject, _value: unknown, spec: Related): string | null {
+  return kind !== "container" || isBridged(spec) ? "is only for a container that is on no bridge" : null;
+}
+
 function whyNoNames({ kind }: Subject, _names: unknown, spec: Related): string | null {
-  return kind !== "container" || isBridged(spec)
-    ? "only a container that is on no bridge has names; use variables such as { database: NAME, field: host } or { address: NAME }"
+  return kind !== "container" || isBridged(spec) || spec.host_network === true
+    ? "only a container with its own network has names; use variables such as { database: NAME, field: host } or { address: NAME }"
     : null;
 }
 
@@ -162,6 +173,10 @@ export const FIELD_TRAITS = {
     rule: whyNoContainerPort,
   },
   uses: { change: "restarts", secret: false, exported: "report", inGroup: true, rule: whyNoNames },
+  aliases: { change: "live", secret: false, exported: "files", inGroup: true, rule: whyNoHostPort },
+  // A copy of an instance must not take over its ports.
+  publish: { change: "live", secret: false, exported: false, inGroup: true, rule: whyNoPublish },
+  host_network: { change: "restarts", secret: false, exported: "report", inGroup: true, rule: whyNoHostNetwork },
   files: { change: "restarts", secret: maskedFiles, exported: "files", inGroup: true, rule: whyNoFiles },
   env: { change: "restarts", secret: maskedEnvironment, exported: "files", inGroup: true },
   // The CLI merges the file into `env`, so no instance has this field.

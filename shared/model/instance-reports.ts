@@ -156,6 +156,8 @@ export const InstanceReport = Type.Object({
   /** Port assigned to the running instance. Absent if it has none. */
   port: Type.Optional(Port),
   furtherPorts: Type.Optional(FurtherPorts),
+  /** A running container's address in the workloads' network. */
+  address: Type.Optional(Type.String({ pattern: String.raw`^\d{1,3}(?:\.\d{1,3}){3}$` })),
   /** Why the instance failed or deviates from its spec. Empty if healthy. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** The latest unrequested exit since the instance was last stopped, even if it runs again. */

@@ -8,6 +8,7 @@ const START_DEFAULTS = {
   private_ports: "private ports",
   memory_limit: "an enforced memory limit",
   private_ipc: "its own shared memory",
+  private_network: "a private network",
 } as const;
 export type StartDefault = keyof typeof START_DEFAULTS;
 

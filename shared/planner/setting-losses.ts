@@ -1,3 +1,4 @@
+import { hasOwnNetwork } from "#shared/model/container-network.ts";
 import { balancerBindingOf, BALANCERS_OFF } from "#shared/scaling-groups/balancer-hosts.ts";
 import { balancingOf } from "#shared/scaling-groups/effective-policies.ts";
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
@@ -119,16 +120,17 @@ const RULES: Readonly<Record<string, Rule>> = {
   workload_ports_from: {
     matters: (state) => hasDatabases(state) || state.instances.size > 0,
     lossOf({ from = [], to = [], hosts }) {
-      const [before, after] = [[from].flat(), [to].flat()];
-      const networks = after.filter((one) => one !== "members");
-      const isWider = before.length > 0 && before.every((one) => one === "members" || networks.includes(one));
-      if (after.length === 0 || isWider) return false;
-      const others = networks.length === 0 ? "" : ` and ${networks.join(", ")}`;
-      return requestedLoss(
-        "writes",
-        `Only members${others} can connect to instance and replica ports on ${hosts}. Sentinel's clients use replica ports.`,
+      const dropped = [from].flat().filter((one) => one !== "members" && ![to].flat().includes(one));
+      return (
+        dropped.length > 0 &&
+        requestedLoss("writes", `Clients in ${dropped.join(", ")} can no longer connect to the private ports on ${hosts}.`)
       );
     },
+  },
+  workload_network: {
+    matters: (state) => state.instances.values().some(hasOwnNetwork),
+    lossOf: ({ to = "auto" }) =>
+      to !== "auto" && requestedLoss("writes", `All containers restart at once, unless their addresses are in ${String(to)}.`),
   },
   balancer_listen: {
     ...BALANCERS,

@@ -14,7 +14,7 @@ const NO_ADDRESS = "0.0.0.0";
  * with its uid. The slots have `version`, so that status reports no incomplete upgrade.
  */
 export function forgetOriginalHosts(state: RegistryState, version: string): Touched[] {
-  const slots = membersByUid(state).flatMap(({ engines: _engines, ...original }) => {
+  const slots = membersByUid(state).flatMap(({ engines: _engines, network: _network, ...original }) => {
     const peer = `${VACANT_PREFIX}${original.uid}-${state.index}`;
     const addresses = { addr: NO_ADDRESS, external_addrs: [], mesh_addrs: [], api_urls: [] };
     state.members.delete(original.peer);

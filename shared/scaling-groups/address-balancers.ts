@@ -12,7 +12,7 @@ import type { HealthMonitor } from "./balancer-policy-settings.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { balancerMonitorOf, standaloneHealthOf } from "./health-check.ts";
 import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
-import { CONTAINER_SUBNET, containerPortsOf } from "#shared/model/container-network.ts";
+import { containerPortsOf } from "#shared/model/container-network.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { healthPathOf } from "#shared/model/health.ts";
 
@@ -37,7 +37,7 @@ export interface AddressRoutes {
 }
 
 /** Returns the backends of a group or an instance, and how load balancers check them. */
-export function routesOfTarget(view: ClusterView, target: AddressTarget | null) {
+export function routesOfTarget(view: ClusterView, target: AddressTarget | null): Pick<AddressRoutes, "monitor" | "size"> & { readonly routes: Routes } {
   if (target === null) return { monitor: null, size: 0, routes: { backends: [] } };
   if ("instance" in target) return { monitor: null, size: 1, routes: routesTo(view, target.instance) };
   const { group } = target;
@@ -63,7 +63,7 @@ export function addressRoutesOf(view: ClusterView, target: AddressTarget | null)
   };
 }
 
-function instancesOf({ registry }: ClusterView, target: AddressTarget | null): readonly Instance[] {
+export function instancesOf({ registry }: ClusterView, target: AddressTarget | null): readonly Instance[] {
   if (target === null) return [];
   if ("instance" in target) return [target.instance];
   return nodesOfCluster(registry, target.group.id).flatMap(
@@ -72,7 +72,7 @@ function instancesOf({ registry }: ClusterView, target: AddressTarget | null): r
 }
 
 /** Balancing requests lets an instance leave although a client keeps its connection open. */
-function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
+export function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
   const { health, https } = group.desiredState;
   return (
     https !== undefined ||
@@ -98,6 +98,9 @@ function backendsAt(
   });
 }
 
+/** The addresses of the containers that 0.6.0 has started. */
+const FORMER_CONTAINER_SUBNET = "169.254.64.0/18";
+
 export interface AddressClients {
   /** The IP addresses and networks from which the address's users are known to connect. */
   readonly own: readonly string[];
@@ -107,12 +110,12 @@ export interface AddressClients {
 
 /**
  * Returns who connects to an address of this host. A user on another host is a VM, which keeps its first host's address when it migrates.
- * `source` is the address from which this host connects to itself.
+ * `source` is the address from which this host connects to itself, and `subnet` that of its containers.
  */
 export function addressClientsOf(
   registry: ClusterView["registry"],
   self: Member,
-  { users, source }: { readonly users: readonly Instance[]; readonly source: string },
+  { users, source, subnet }: { readonly users: readonly Instance[]; readonly source: string; readonly subnet: string | null },
 ): AddressClients {
   const clients = new Set([self.addr, source]);
   let admitsAll = false;
@@ -126,7 +129,7 @@ export function addressClientsOf(
     for (const address of [host.addr, ...bridged.flatMap(({ ip }) => ip ?? [])]) clients.add(address);
   }
   const addresses = [...clients].flatMap((text) => canonicalAddress(text) ?? []).toSorted(byText);
-  return { own: [...addresses, CONTAINER_SUBNET], admitsAll };
+  return { own: [...addresses, ...(subnet === null ? [] : [subnet]), FORMER_CONTAINER_SUBNET], admitsAll };
 }
 
 /** Only its host's report has a standalone instance's port and health. The instance keeps running while that agent is down. */

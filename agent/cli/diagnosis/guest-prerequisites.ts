@@ -42,7 +42,7 @@ export async function checkGuestPrerequisites(
   if (guests.some(isContainer)) await findRuntimes(isService).catch(note);
   if (guests.some(isContainer) && !hasNetworkTools())
     printLine(
-      "containers with `container_port` or `uses` cannot run here; run `apt-get install nftables iproute2`",
+      "containers cannot run here, except with `host_network`; run `apt-get install nftables iproute2`",
     );
   if (!guests.every(isContainer)) {
     await findQemu().catch(note);

@@ -2,6 +2,7 @@ import { sourceAddressFor } from "#agent/lib/source-address.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
+import type { InstanceNetwork } from "#agent/ports/network.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { addressClientsOf } from "#shared/scaling-groups/address-balancers.ts";
 import { ANY_HOSTS, listenAddressOf, type BalancerOffer } from "#shared/scaling-groups/balancer-hosts.ts";
@@ -25,6 +26,7 @@ export interface DesiredSetupDeps {
   readonly log: Log;
   readonly self: MemberId;
   readonly host: { readonly balancerOffer: BalancerOffer };
+  readonly network?: Pick<InstanceNetwork, "subnet">;
 }
 
 /** The settings may change at any time. */
@@ -92,7 +94,7 @@ export class DesiredSetup {
     const usesByName = Map.groupBy(uses, ({ name }) => name);
     const clientsOf = (name: string) => {
       const users = (usesByName.get(name) ?? []).flatMap(({ uuid }) => state.instances.get(uuid) ?? []);
-      return addressClientsOf(state, own, { users, source });
+      return addressClientsOf(state, own, { users, source, subnet: this.#deps.network?.subnet ?? null });
     };
     return new Map(names.values().map((name) => [name, clientsOf(name)]));
   }

@@ -85,8 +85,8 @@ export interface Provisions extends Partial<Listening> {
   readonly secretFiles: Readonly<Record<string, string>>;
   /** The contents of a container's files in base64, by path. */
   readonly mountedFiles?: Readonly<Record<string, string>>;
-  /** Where the names in a container's `uses` lead. */
-  readonly names?: ContainerNetwork["names"];
+  /** Adds a container to the workloads' network, once its ports are known. Absent if it has no network of its own. */
+  readonly attach?: (ports: AssignedPorts) => Promise<ContainerNetwork>;
   /** Kept with the process, and returned in its `RunningStatus`. */
   readonly delivery?: Delivery;
   /** The directory to mount as /run/image. */
@@ -109,10 +109,11 @@ export interface LaunchSpec extends DesiredInstance, InstancePaths, Partial<Omit
   readonly untilMs: number | null;
 }
 
-/** An instance's ports on its host. */
+/** An instance's ports on its host, and a container's own address. */
 export interface AssignedPorts {
   readonly port: number;
   readonly furtherPorts?: FurtherPorts;
+  readonly address?: string;
 }
 
 export interface RunningStatus

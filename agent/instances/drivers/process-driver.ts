@@ -54,7 +54,7 @@ import { usageOf } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
 import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
-import { containerOf } from "./container/own-network.ts";
+import { attachContainer } from "./container/own-network.ts";
 import { ALL_START_DEFAULTS, StartDefaultNames } from "#shared/model/start-defaults.ts";
 import { defaultsOfLauncher, missingDefaultsOf } from "./missing-defaults.ts";
 import { Delivery } from "./delivered-secrets.ts";
@@ -85,6 +85,7 @@ const StartRecord = Type.Object({
   vcpus: Type.Number(),
   port: Type.Integer(),
   furtherPorts: Type.Optional(FurtherPorts),
+  address: Type.Optional(Type.String()),
   /** The instance's cgroup directories, if any. */
   groups: Type.Array(Type.String()),
   /** ID of the host boot in which the process started. Not recorded by agents before 0.3.0. */
@@ -188,9 +189,8 @@ export class ProcessDriver implements Runner {
     await this.clearState(uuid);
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
     const limits = { memory, vcpus };
-    const assigned = await this.#ports.assign(launch);
+    const { container, assigned } = await attachContainer(launch, await this.#ports.assign(launch));
     const { port } = assigned;
-    const container = containerOf(launch, assigned);
     // During a migration another agent on this host may run the same VM, so the cgroup name is per agent.
     const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(directory).toString(36)}`;
     const cgroups = groups === null ? [] : await groups.ensure(group, limits);

@@ -39,7 +39,7 @@ import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
 import { SECRETS_MOUNT_POINT, type SharedDirectory } from "#agent/ports/privileged.ts";
-import { containerOf } from "./container/own-network.ts";
+import { attachContainer } from "./container/own-network.ts";
 import { Delivery } from "./delivered-secrets.ts";
 import { runningStatusOf } from "./running-status.ts";
 import { hasMemoryController, MEMORY_POLL_MS, outOfMemoryReason } from "./memory-limits.ts";
@@ -64,6 +64,7 @@ const StartRecord = Type.Object({
   vcpus: Type.Number(),
   port: Type.Integer(),
   furtherPorts: Type.Optional(FurtherPorts),
+  address: Type.Optional(Type.String()),
   pid: Type.Integer(),
   startTicks: Type.String(),
   bootId: Type.String(),
@@ -164,7 +165,7 @@ export class IsolatedDriver implements Runner {
 
     await this.#drop(uuid);
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
-    const assigned = await ports.assign(launch);
+    const { container, assigned } = await attachContainer(launch, await ports.assign(launch));
     const { port } = assigned;
     const [files, volumes] = launch.form === "volume" ? [[], disks] : [disks, []];
     const directories = [{ path: own, names: [basename(home), ...files.map(({ path }) => basename(path))] }];
@@ -172,7 +173,6 @@ export class IsolatedDriver implements Runner {
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder: directory });
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
     const isMachine = launch.program?.isMachine;
-    const container = containerOf(launch, assigned);
     const variables = instanceEnvironment(launch, { directory: join(directory, uuid), port });
     const listener = await this.#checks.prepare(launch, { directory: own, variables });
     await writeFile(this.#path(uuid, START_MARKER), "", { mode: 0o600 });

@@ -6,6 +6,7 @@ import { Type } from "typebox";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
+import type { InstanceNetwork } from "#agent/ports/network.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
@@ -48,6 +49,7 @@ interface Deps {
   readonly storage: Pick<InstanceStorage, "directoryOf">;
   /** Stops the reconciler from touching an instance's disks; see `InstanceReconciler`. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
+  readonly network?: Pick<InstanceNetwork, "expose"> | undefined;
   readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
 
@@ -104,6 +106,7 @@ export class RemoteReceiver implements AsyncDisposable {
       const port = await listener.open(host).catch((error: unknown) => {
         throw refused(`this host cannot listen at its address ${host} (${String(error)})`);
       });
+      using _open = this.#deps.network?.expose(port);
       const disks = secret.signEndpoints({ host, port, magic }, create.disks.length);
       appendLog(
         REMOTE_IMPORT_LOG_PREFIX + JSON.stringify({ disks, x509_ca: secret.signCertificate(identity.cert) }),

@@ -6,6 +6,7 @@ import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Diagnostics, WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
 import type { LogText } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
+import type { NetworkHealth } from "#agent/ports/network.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
@@ -44,6 +45,7 @@ interface Deps {
   /** Returns a workload's output directory and systemd unit name, or null if it is not on this host. */
   readonly programOf: (query: WorkloadLogQuery) => OutputLocation | null;
   readonly keptOutputs: Pick<KeptOutputs, "list">;
+  readonly network?: Pick<NetworkHealth, "probe">;
 }
 
 interface Options {
@@ -114,9 +116,9 @@ export class MeshDiagnostics implements Diagnostics {
         ({ knocks: probes }) => ({ responds: true, back: probes }),
         () => ({ responds: false, back: null }),
       );
-      const there = await Promise.all([this.#probePorts(member), this.#probeWatchdog(member.peer)]);
+      const [tunnel = null, ...there] = await Promise.all([this.#deps.network?.probe(member.peer), this.#probePorts(member), this.#probeWatchdog(member.peer)]);
       const { rttMs } = membership.view(member.peer);
-      return { host: member.name, address: member.addr, rttMs, there: there.flat(), ...(await back) };
+      return { host: member.name, address: member.addr, rttMs, tunnel, there: there.flat(), ...(await back) };
     });
     const [syncMs, backups, ...reached] = await Promise.all([
       this.#syncTime(),

@@ -40,7 +40,7 @@ interface Deps extends CheckDeps {
   readonly logins: Pick<Logins, "status">;
   readonly backups: Pick<BackupHealth, "failure">;
   readonly storeBackups?: StoreBackupHealth;
-  readonly firewall?: { readonly issues: readonly IssueObservation[] };
+  readonly network?: { readonly issues: readonly IssueObservation[] };
   readonly leftoverMonitor?: { readonly issues: readonly IssueObservation[] };
   readonly notifier?: { readonly issues: readonly IssueObservation[] };
   readonly outdated?: { readonly issues: readonly IssueObservation[] };
@@ -128,9 +128,8 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
       this.#agentIssues,
       clock.now(),
     );
-    // A trial's hosts share the addresses of a developer's machine.
     seen.push(
-      ...(this.#deps.firewall?.issues ?? []).filter(({ kind }) => !this.#isTrial || kind !== "ports_public"),
+      ...(this.#deps.network?.issues ?? []),
       ...(this.#deps.leftoverMonitor?.issues ?? []),
       ...(this.#deps.outdated?.issues ?? []),
       ...(this.#deps.notifier?.issues ?? []),

@@ -1,6 +1,5 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { withSecretFiles } from "#shared/model/container-mounts.ts";
-import { hasOwnNetwork } from "#shared/model/container-network.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
 import { isSet, type InstanceField } from "#shared/model/instance-fields.ts";
 import { isDatabaseName } from "#shared/registry/queries/databases.ts";
@@ -62,12 +61,6 @@ function withOwnImage({ state, holdings, before, after }: Change): string | null
   return holdings.mayRun(to) ? null : `give % the image ${to.name}`;
 }
 
-/** A container without names and ports shares the network of its host. */
-function withOwnNames(change: Change): string | null {
-  const leaves = hasOwnNetwork(change.before) && !hasOwnNetwork(change.after);
-  return leaves ? "move % to its host's network" : withoutNewAccess(change);
-}
-
 function withoutNewPort({ before, after }: Change): string | null {
   const added = ["port", "guest_port"].find(
     (name) =>
@@ -98,7 +91,10 @@ const INSTANCE_LIMITS = {
   disk_format: "fixed",
   nics: "fixed",
   container_port: "fixed",
-  uses: withOwnNames,
+  uses: withoutNewAccess,
+  aliases: "fixed",
+  publish: "fixed",
+  host_network: "fixed",
   files: withoutNewAccess,
   env: withoutNewAccess,
   // The CLI merges this into `env`, so no record has it.

@@ -1,5 +1,6 @@
 import type { EntryContext } from "#shared/registry/reducers/define-command.ts";
-import type { Touched } from "#shared/registry/reducers/result-types.ts";
+import { ALL_UIDS } from "#shared/registry/records/member.ts";
+import { recordSet, type Touched } from "#shared/registry/reducers/result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { rewriteClusterMarkers } from "./cluster-markers.ts";
 import { rewriteInstanceMetadata } from "./rewrite-instance-metadata.ts";
@@ -23,7 +24,16 @@ export function raiseToLevel7(state: RegistryState, entry: EntryContext): Touche
     ...rewriteJobFilters(state),
     ...rewriteJobParameters(state, entry),
     ...rewriteClusterMarkers(state, entry),
+    ...rewriteMembers(state),
   ];
   state.level = 7;
   return touched;
+}
+
+/** No host has had a tunnel, so their workloads' traffic moves there only once it works. */
+function rewriteMembers({ members }: RegistryState): Touched[] {
+  return [...members.values()].map((member) => {
+    members.set(member.peer, { ...member, directUpTo: ALL_UIDS });
+    return recordSet("members", member.peer);
+  });
 }

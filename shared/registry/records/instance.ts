@@ -26,7 +26,8 @@ import {
 import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { ContainerFiles, MountPath } from "#shared/model/container-mounts.ts";
 import { Vcpus } from "#shared/model/vcpus.ts";
-import { ContainerPort, Uses } from "#shared/model/container-network.ts";
+import { Aliases, ContainerPort, HostNetwork, Uses } from "#shared/model/container-network.ts";
+import { Publish } from "#shared/model/published-ports.ts";
 import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
 import { RunOwner } from "#shared/model/one-off-instances.ts";
@@ -108,6 +109,9 @@ const OPTIONS = {
   ),
   container_port: ContainerPort,
   uses: Uses,
+  aliases: Aliases,
+  publish: Publish,
+  host_network: HostNetwork,
   files: ContainerFiles,
   env: environmentWith(AddressReference, DatabaseField, AddressField),
   hvparams: Type.With(InstanceTexts, { description: "Hypervisor parameters of a VM." }),

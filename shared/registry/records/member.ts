@@ -53,6 +53,16 @@ export const DeclaredEngine = Type.Object({
 });
 export type DeclaredEngine = Readonly<Static<typeof DeclaredEngine>>;
 
+/** A host's WireGuard public key, and its UDP port at the host's cluster address. */
+export const TunnelEndpoint = Type.Object({
+  key: Type.String({ pattern: "^[A-Za-z0-9+/]{43}=$" }),
+  port: Type.Integer({ minimum: 1024, maximum: 65_535 }),
+});
+export type TunnelEndpoint = Static<typeof TunnelEndpoint>;
+
+/** The `directUpTo` of a host without a tunnel. */
+export const ALL_UIDS = 2 ** 31 - 1;
+
 export const Member = Type.Object({
   ...NewMember.properties,
   /** The member's numeric ID: small, unique in the cluster and never reused. */
@@ -76,6 +86,10 @@ export const Member = Type.Object({
   addrIsGuess: Type.Optional(Type.Literal(true)),
   /** Log index of the last change of `addr`. The host's workloads follow only such a change. */
   addrIndex: Type.Optional(Count),
+  /** The subnet of the host's containers, and its tunnel if it can run one. The host sets it after its join. */
+  network: Type.Optional(Type.Object({ subnet: Type.String(), tunnel: Type.Optional(TunnelEndpoint) })),
+  /** The hosts up to this uid may have talked to this one outside the tunnel; see `linkOf`. */
+  directUpTo: Type.Optional(Count),
   /** When the member record was last changed, if that is known. */
   changedAt: Type.Optional(Timestamp),
   group: Type.Optional(Uuid),

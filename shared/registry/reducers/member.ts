@@ -16,6 +16,7 @@ import {
 import { checkAdmission, Candidate } from "./join-admission.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
 import { vacateMemberSlot, renameNodes } from "./member-replacement.ts";
+import { memberNetworkRules } from "./member-network.ts";
 import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -188,6 +189,7 @@ function refuseAbsent(state: RegistryState, peer: string): Refused {
 }
 
 export const memberRules = {
+  ...memberNetworkRules,
   "member.add": addMember,
   "member.activate": activateMember,
   "member.update": updateMember,

@@ -11,7 +11,7 @@ import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, unknownNode, wrongInput } from "./failing-job-steps.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
-import { hasOwnNetwork } from "#shared/model/container-network.ts";
+import { namesPortsOrPeers } from "#shared/model/container-network.ts";
 
 /** The instance export to import from, and the request parameters with the export's defaults applied. */
 interface Source {
@@ -35,7 +35,7 @@ export function resolveImportSource(queries: Queries, params: OpcodeParams): OrF
   if (known === null) return { fails: wrongInput(`No export found for relative path ${name}`) };
   const { host, found } = known;
   const spec = specOfExport(found);
-  if (isSet(spec.volumes) || hasOwnNetwork(spec))
+  if (isSet(spec.volumes) || namesPortsOrPeers(spec))
     return {
       fails: wrongInput(
         `The export ${name} has volumes or a container port; use \`muster instances import\``,

@@ -74,12 +74,12 @@ export class NetworkProbe {
   }
 
   async read(): Promise<Network> {
-    // Containers' veths come and go, and have only link-local addresses.
+    // The devices of the workloads' network come and go, and their addresses are not the host's.
     const all = await this.#machine.names("/sys/class/net");
-    const names = all.filter((name) => !name.startsWith("musterveth")).toSorted(byText);
+    const names = all.filter((name) => !isWorkloadDevice(name)).toSorted(byText);
     const links = await this.#links(names);
     return {
-      addresses: hostAddresses(this.#machine.addresses(), links),
+      addresses: hostAddresses(Object.fromEntries(Object.entries(this.#machine.addresses()).filter(([name]) => !isWorkloadDevice(name))), links),
       bridges: names.filter((name) => links.get(name)?.bridge === true).slice(0, HOST_ADDRESSES_MAX),
     };
   }
@@ -127,3 +127,5 @@ function prefixLength(info: NetworkInterfaceInfo, kind: "ipv4" | "ipv6"): number
 function realMac(text: string): string | null {
   return /^[0-9a-f]{2}(:[0-9a-f]{2})+$/i.test(text) && !/^[0:]+$/.test(text) ? text.toLowerCase() : null;
 }
+
+const isWorkloadDevice = (name: string): boolean => /^muster(?:-|veth)/.test(name);

@@ -1,0 +1,162 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { isBridgedGuest } from "#shared/instances/nics.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { canonicalAddress, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
+import type { EndedFlows, NetworkPlan, PlannedContainer, Tunnel } from "#shared/model/network-plan.ts";
+import { rangeOf, serviceBlockOf, subnetFor } from "#shared/model/network-range.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { workloadNameOf } from "#shared/registry/queries/publications.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { isIn, type Attachments } from "./attachments.ts";
+import { leastMtuOf, linkOf, type LinkFacts, type PeerLink } from "./peers.ts";
+import { rangesOf } from "./port-ranges.ts";
+import {
+  APPLICATION_RANGES,
+  namedPortsOf,
+  privateRangesOf,
+  publicPortsOf,
+  replicaRangesOf,
+  tunneledRangesOf,
+  type PortFacts,
+} from "./private-ports.ts";
+import { publicationsOf, serviceOf, type Reach } from "./services.ts";
+
+/** What a host knows about itself, beside the registry and the gossip. */
+export interface NetworkFacts extends PortFacts, Pick<LinkFacts, "proven"> {
+  readonly self: Member;
+  readonly subnet: string;
+  /** Null if the host cannot run WireGuard. */
+  readonly tunnel: Pick<Tunnel, "port" | "mtu" | "agentPorts"> | null;
+  /** The keys of the peers to which only small packets pass. */
+  readonly narrow: readonly string[];
+  /** The networks of `workload_ports_from`. */
+  readonly networks: readonly string[];
+  /** The setting `database_network` is `direct`. */
+  readonly hasDirectDatabases: boolean;
+  readonly proxyAddress: string;
+  readonly resolver: string | null;
+  readonly attachments: Attachments;
+  /** The port of each instance that runs here. */
+  readonly ownPorts: ReadonlyMap<string, number>;
+  /** See `Reach`. */
+  readonly known: Reach["known"];
+  /** The last known addresses of each host. They stand in for a host that has not reported yet. */
+  readonly addresses: Readonly<Record<string, readonly string[]>>;
+}
+
+export interface PlannedNetwork extends Pick<NetworkFacts, "known" | "addresses"> {
+  readonly plan: NetworkPlan;
+}
+
+const usersByName = defineIndex((one: Instance) => one.uses ?? []);
+const bridgedGuests = defineIndex((one: Instance) => (isBridgedGuest(one) ? ["all"] : []));
+
+const sorted = (texts: Iterable<string>): string[] => [...new Set(texts)].toSorted();
+
+/** Returns what one host's kernel must do. It names only the workloads that the host's own containers deal with. */
+export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetwork {
+  const [{ registry }, { self, subnet }] = [view, facts];
+  const members = membersByUid(registry);
+  const linkFacts = { level: registry.level, hasTunnel: facts.tunnel !== null, proven: facts.proven };
+  const links = new Map(members.filter((one) => one !== self).map((one) => [one, linkOf(self, one, linkFacts)]));
+  const addresses = Object.fromEntries(members.map((one) => [one.peer, addressesOf(view, one, facts)]));
+  // Agents with loopback addresses share one machine, and its routes.
+  const reached = members.filter((one) => one === self || links.get(one) === "tunnel" || isLoopback(one.addr));
+  const peers = new Set(reached.map(({ peer }) => peer));
+  const reach: Reach = { reaches: (peer) => peers.has(peer), known: facts.known, found: {} };
+  const attached = Object.entries(facts.attachments).filter(([, { address }]) => isIn(subnet, address));
+  const names = new Map(attached.flatMap(([, { services }]) => Object.entries(services)));
+  const listeners = { balancer: self.addr, proxy: facts.proxyAddress };
+  const [published, publicPorts] = [publicationsOf(view, reach), publicPortsOf(registry)];
+  const open = [...publicPorts, ...published.flatMap(({ protocol, port }) => (protocol === "tcp" ? port : []))];
+  const plan: NetworkPlan = {
+    address: self.addr,
+    subnet,
+    serviceBlock: serviceBlockOf(subnet),
+    subnets: sorted([subnet, ...members.flatMap((one) => subnetOfHost(one, subnet))]),
+    hosts: sorted(Object.values(addresses).flat()),
+    tunnel: tunnelOf(view, facts, links),
+    privatePorts: isLoopback(self.addr) ? [] : privateRangesOf(registry, self, facts, open),
+    admitted: sorted([
+      ...facts.networks,
+      ...[...links].flatMap(([{ peer }, link]) => (link === "direct" || link === "probing" ? (addresses[peer] ?? []) : [])),
+      ...[...bridgedGuests(registry.instances).get("all")].flatMap(({ nics }) => routable(nics.flatMap(({ ip }) => ip ?? []))),
+    ]),
+    directPorts: facts.hasDirectDatabases ? replicaRangesOf(registry) : [],
+    publicPorts,
+    resolver: facts.resolver,
+    containers: attached.map(([uuid, one]) => containerOf(view, facts, uuid, one)),
+    services: sorted(names.keys()).map((name) => ({ address: names.get(name) ?? "", ...serviceOf(view, name, listeners, reach) })),
+    published,
+    applicationPorts: rangesOf(APPLICATION_RANGES, open),
+    programs: instancesOn(registry, self.peer)
+      .instances.filter(({ uuid }) => !Object.hasOwn(facts.attachments, uuid))
+      .map((one) => ({ uuid: one.uuid, ports: [facts.ownPorts.get(one.uuid) ?? [], namedPortsOf(registry, one)].flat() })),
+  };
+  return { plan, known: reach.found, addresses };
+}
+
+/** Agents with loopback addresses record no subnet, since they need no tunnel. */
+function subnetOfHost({ network, addr, uid }: Member, own: string): string | never[] {
+  return network?.subnet ?? (isLoopback(addr) ? subnetFor(rangeOf(own), uid) : null) ?? [];
+}
+
+/** A connection comes from whichever address the member's routes choose, such as its NIC's primary one. */
+function addressesOf({ membership }: ClusterView, member: Member, facts: NetworkFacts): string[] {
+  const reported = membership.view(member.peer).report?.facts.static.addresses.map(({ address }) => address);
+  const listening = member.mesh_addrs.map((multiaddr) => multiaddr.split("/")[2] ?? "");
+  return routable([member.addr, ...member.external_addrs, ...listening, ...(reported ?? facts.addresses[member.peer] ?? [])]);
+}
+
+function routable(texts: readonly string[]): string[] {
+  const addresses = [...new Set(texts)].flatMap((text) => canonicalAddress(text.replace(/%.*/, "")) ?? []);
+  return sorted(addresses.filter((address) => !isLoopback(address) && !isWildcard(address)));
+}
+
+function tunnelOf({ registry }: ClusterView, facts: NetworkFacts, links: ReadonlyMap<Member, PeerLink>): Tunnel | null {
+  const { tunnel, self, narrow, hasDirectDatabases } = facts;
+  // An address has one peer. A host that has failed may have left its own to another.
+  const byAddress = new Map(
+    [...links]
+      .filter(([{ addr }, link]) => (link === "tunnel" || link === "probing") && addr !== self.addr)
+      .toSorted(([a], [b]) => Number(a.failedAt === null) - Number(b.failedAt === null))
+      .map((entry) => [entry[0].addr, entry]),
+  );
+  if (tunnel === null || byAddress.size === 0) return null;
+  const peers = [...byAddress.values()].flatMap(([{ addr: address, network }, link]) => {
+    if (network?.tunnel === undefined) return [];
+    const mtu = narrow.includes(network.tunnel.key) ? leastMtuOf(address) : tunnel.mtu;
+    return [{ ...network.tunnel, address, subnet: network.subnet, isRouted: link === "tunnel", mtu }];
+  });
+  return { ...tunnel, ports: tunneledRangesOf(registry, { hasDatabases: !hasDirectDatabases }), peers };
+}
+
+function containerOf({ registry }: ClusterView, { self, subnet, ownPorts }: NetworkFacts, uuid: string, attachment: Attachments[string]): PlannedContainer {
+  const instance = registry.instances.get(uuid);
+  const users = instance === undefined ? [] : [...usersByName(registry.instances).get(workloadNameOf(registry, instance))];
+  const hosts = new Set(users.flatMap((one) => [assignedHostOf(one), one.former]));
+  const callers = [...hosts].flatMap((peer) => {
+    const host = peer === self.peer ? undefined : registry.members.get(peer ?? "");
+    return host === undefined ? [] : subnetOfHost(host, subnet);
+  });
+  return {
+    address: attachment.address,
+    // A stopped container's ports are free for others.
+    ports: instance?.wanted === "up" || ownPorts.has(uuid) ? attachment.ports : [],
+    services: Object.values(attachment.services),
+    hostPorts: instance === undefined ? [] : namedPortsOf(registry, instance),
+    callers: sorted(callers),
+  };
+}
+
+/** Returns the connections that must not outlast a change of the plan. `isLost` takes a container's address. */
+export function endedFlowsOf(before: NetworkPlan | null, after: NetworkPlan, isLost: (address: string) => boolean): EndedFlows {
+  const backendsIn = (plan: NetworkPlan | null): Set<string> =>
+    new Set([...(plan?.services ?? []), ...(plan?.published ?? [])].flatMap(({ backends }) => backends));
+  const containersIn = (plan: NetworkPlan | null): Set<string> => new Set(plan?.containers.map(({ address }) => address));
+  const left = [...backendsIn(before).difference(backendsIn(after))];
+  return { udp: left, all: [...containersIn(before).difference(containersIn(after)), ...left.filter(isLost)] };
+}

@@ -1,0 +1,109 @@
+import { freePorts, NODE_PORTS } from "#shared/databases/plans/port-allocation.ts";
+import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
+import { fixedPortOf, INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
+import { isBridgedGuest, fixedAddressOf, resolveNic } from "#shared/instances/nics.ts";
+import { HTTP_PORT, HTTPS_PORT } from "#shared/model/https.ts";
+import type { PortRange } from "#shared/model/network-plan.ts";
+import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { claimedNodePorts } from "#shared/registry/queries/database-claims.ts";
+import { databaseNamed, databases } from "#shared/registry/queries/databases.ts";
+import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import { sitesOf } from "#shared/registry/queries/sites.ts";
+import { targetsOf } from "#shared/registry/queries/workload-references.ts";
+import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { balancerOf } from "#shared/scaling-groups/health-check.ts";
+import { rangesOf } from "./port-ranges.ts";
+
+// Which TCP ports of a host are private, which are published, and which the hosts reach through the tunnel.
+
+type State = Readonly<RegistryState>;
+
+/**
+ * How many unused replica ports are private, so that a rule precedes its replica. The rest of their range stays open,
+ * because other programs use it, such as an SSH server on 22222.
+ */
+const SPARE_REPLICA_PORTS = 100;
+const UNPRIVILEGED_PORT_MIN = 1024;
+const ADDRESS_RANGE = { first: ADDRESS_PORTS.first, last: ADDRESS_PORTS.first + ADDRESS_PORTS.count - 1 };
+
+export const APPLICATION_RANGES = [INSTANCE_PORTS, ADDRESS_RANGE];
+
+export interface PortFacts {
+  /** The ports of listeners that stay open: the agent's, and other programs' in muster's ranges. */
+  readonly openPorts: readonly number[];
+  /** The ports of Sentinel and of the databases' health checks, unless a setting says where they listen. */
+  readonly discoveryPorts: readonly number[];
+  /** False if the host's `database.port_listen` publishes all proxy ports. */
+  readonly hasPrivateProxyPorts: boolean;
+}
+
+const withFixedPort = defineIndex((one: Instance) => (fixedPortOf(one) === null ? [] : ["fixed"]));
+
+const fixedPortsOf = ({ instances }: State): number[] =>
+  [...withFixedPort(instances).get("fixed")].flatMap((one) => fixedPortOf(one) ?? []);
+
+/** Returns the ports that users have opened to everyone, other than with `publish`. */
+export function publicPortsOf(registry: State): number[] {
+  const privatePorts = new Set(privatePortsOf(registry));
+  const ports = [
+    ...fixedPortsOf(registry),
+    ...registry.scalingGroups.values().map((group) => balancerOf(registry, group)?.port),
+    ...databases(registry).flatMap(({ port, readPort }) => [port, readPort]),
+    ...(sitesOf(registry).length > 0 ? [HTTP_PORT, HTTPS_PORT] : []),
+  ];
+  return [...new Set(ports)].flatMap((port) => (port && !privatePorts.has(port) ? port : [])).toSorted((a, b) => a - b);
+}
+
+/** Returns the ports of the host's database proxy and load balancer that an instance names. */
+export function namedPortsOf(registry: State, instance: Instance): number[] {
+  const targets = targetsOf(registry, instance);
+  return [
+    ...targets.addresses.flatMap((name) => registry.addresses.get(name)?.port ?? []),
+    ...targets.databases.flatMap((name) => databaseNamed(registry, name)?.port ?? []),
+  ];
+}
+
+/** @param published The ports of `publicPortsOf`, and those of `publish`. */
+export function privateRangesOf(registry: State, self: Member, facts: PortFacts, published: readonly number[]): PortRange[] {
+  const replicas = replicaPortsOf(registry);
+  const proxied = facts.hasPrivateProxyPorts ? privatePortsOf(registry) : [];
+  const ports = [
+    ...replicas,
+    ...freePorts(new Set(replicas), NODE_PORTS).take(SPARE_REPLICA_PORTS),
+    ...registry.addresses.values().map(({ port }) => port),
+    ...proxied,
+    ...facts.discoveryPorts,
+  ];
+  const ofGuests = instancesOn(registry, self.peer)
+    .instances.filter((one) => hasUnknownAddress(registry, self, one))
+    .flatMap((one) => namedPortsOf(registry, one));
+  return rangesOf(
+    [INSTANCE_PORTS, ...ports.filter((port) => port >= UNPRIVILEGED_PORT_MIN)],
+    [...published, ...facts.openPorts, ...ofGuests],
+  );
+}
+
+/** Whether an instance is a guest on a bridge that obtains its own IP address, so that no rule can name it. */
+function hasUnknownAddress(registry: State, host: Member, instance: Instance): boolean {
+  if (!isBridgedGuest(instance)) return false;
+  const bridged = instance.nics.map((nic) => resolveNic(registry, host, nic)).filter(({ link }) => link !== "");
+  return bridged.some((nic) => fixedAddressOf(nic, bridged) === null);
+}
+
+/** Returns the ports of all replicas, including those that a host's settings declare. */
+export function replicaRangesOf(registry: State): PortRange[] {
+  return rangesOf([NODE_PORTS, ...[...claimedNodePorts(registry)].filter((port) => port > 0)]);
+}
+
+/** Returns the ports between the hosts that use the tunnel. */
+export function tunneledRangesOf(registry: State, { hasDatabases }: { readonly hasDatabases: boolean }): PortRange[] {
+  const replicas = hasDatabases ? replicaRangesOf(registry).map(([first, last]) => ({ first, last })) : [];
+  return rangesOf([...APPLICATION_RANGES, ...fixedPortsOf(registry), ...replicas]);
+}
+
+function replicaPortsOf(registry: State): number[] {
+  return [...claimedNodePorts(registry)].filter((port) => port >= NODE_PORTS.first && port <= NODE_PORTS.last);
+}
