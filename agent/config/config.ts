@@ -59,8 +59,15 @@ export interface Config {
     /** The networks (CIDR) of `trusted_proxies`. */
     readonly trusted: readonly string[];
   };
-  /** The networks (CIDR) that may connect to instance and replica ports besides the members. Null admits everyone. */
-  readonly admittedNetworks: readonly string[] | null;
+  readonly network: {
+    /** The networks (CIDR) that may connect to private ports besides the members. */
+    readonly admitted: readonly string[];
+    /** The range of the containers' addresses. Null leaves the choice to the cluster. */
+    readonly range: string | null;
+    readonly hasDirectDatabases: boolean;
+    /** The settings whose listeners are private, because they have their default addresses. */
+    readonly privateListeners: readonly string[];
+  };
   /** Sentinel-protocol listeners where Redis clients discover the primary; an empty list disables them. */
   readonly sentinel: { readonly listen: readonly SocketAddress[]; readonly passwordFile: string | null };
   /** Time without a report after which a self-reporting service counts as down. */

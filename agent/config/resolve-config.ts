@@ -147,6 +147,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       admitted: parseList("workload_ports_from", parseAdmitted).flat(),
       range: rangeOf(text("workload_network")),
       hasDirectDatabases: values.database_network === "direct",
+      privateListeners: (["sentinel.listen", "database.health_listen"] as const).filter((key) => values[key] === undefined),
     },
     sentinel: {
       listen: parseList("sentinel.listen", socketAddress),

@@ -221,10 +221,12 @@ const TABLE = {
   workload_ports_from: list(
     "the networks (CIDR) that may connect to private ports, such as those of replicas, beside the cluster's members; see docs/guides/NETWORKS.md",
   ),
-  workload_network: text(
-    "the private /12 for the addresses of containers; auto avoids the hosts' routes; only for the whole cluster",
-    "auto",
-  ),
+  workload_network: {
+    kind: "string",
+    schema: Type.String({ maxLength: 18 }),
+    description: "the private /12 for the addresses of containers; auto avoids the hosts' routes; only for the whole cluster",
+    fallback: "auto",
+  },
   database_network: choice(
     "whether replicas and proxies talk through the encrypted tunnel, or directly over a network that you trust; only for the whole cluster",
     ["tunnel", "direct"],

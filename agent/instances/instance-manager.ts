@@ -23,6 +23,7 @@ import type {
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
+import type { InstanceNetwork } from "#agent/ports/network.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
@@ -138,6 +139,7 @@ interface Deps extends Pick<StepDeps, "keepOutput"> {
   /** Both are omitted if instances get nothing from the registry's images and secrets. */
   readonly images?: RegistryImages;
   readonly environment?: EnvironmentResolver;
+  readonly network?: Pick<InstanceNetwork, "expose">;
 }
 
 interface Options {
@@ -273,7 +275,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const { self } = deps.transport;
     const receiverDeps = { registry, clock, self, storage: this.#storage, ...disks, ...replacing };
     this.#sender = new RemoteSender({ ...deps, ...disks }, options);
-    this.#receiver = this.#stack.use(new RemoteReceiver(receiverDeps, options));
+    this.#receiver = this.#stack.use(new RemoteReceiver({ ...receiverDeps, network: deps.network }, options));
     const supervisor = this.#stack.use(new Supervisor({ clock, log }));
     this.#hostDrivers = this.#stack.use(hostDrivers);
     this.#drivers = hostDrivers.drivers;

@@ -36,7 +36,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member, TunnelEndpoint } from "#shared/registry/records/member.ts";
 import { GROUP_NODES_TOPIC, SCALING_GROUPS_TOPIC, type Topic } from "#shared/registry/tables.ts";
 import { readMachineFacts, type MachineFacts } from "./machine-facts.ts";
-import { NO_MEMORY, readNetworkMemory, type NetworkMemory } from "./network-memory.ts";
+import { NO_MEMORY, readNetworkMemory } from "./network-memory.ts";
 import type { RootAccess } from "./root-access.ts";
 import type { TunnelKeys } from "./tunnel-key.ts";
 import { TunnelMonitor } from "./tunnel-monitor.ts";
