@@ -41,7 +41,7 @@ const DRIVERS = [
   "integration/engines/{engine-conformance,instance-drivers,process-supervisor,proxy-process}",
   "integration/engines/postgres-{archive,failover}",
   "integration/mesh/{transport-suite,byte-streams}",
-  "integration/programs/{acme-orders,container-network,disk-copy,write-pause}",
+  "integration/programs/{acme-orders,workload-network,disk-copy,write-pause}",
 ];
 
 const JOURNEYS = [
@@ -54,7 +54,7 @@ const JOURNEYS = [
 
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
-  "integration/programs/container-network",
+  "integration/programs/workload-network",
   "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,health-checks,containers-on-debian,lvm-volumes,wordpress,redmine,recover-everything}",
 ];
 const INSTANCE_DRIVERS = [

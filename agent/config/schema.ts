@@ -222,7 +222,7 @@ const TABLE = {
     "the networks (CIDR) that may connect to private ports, such as those of replicas, beside the cluster's members; see docs/guides/NETWORKS.md",
   ),
   workload_network: {
-    kind: "string",
+    kind: "text",
     schema: Type.String({ maxLength: 18 }),
     description: "the private /12 for the addresses of containers; auto avoids the hosts' routes; only for the whole cluster",
     fallback: "auto",
