@@ -37,6 +37,16 @@ createLink() {
 	echo 1 >"$IPV4/conf/$veth/forwarding"
 }
 
+# Other firewalls than iptables own their tables, so their administrator must accept muster's devices.
+warnOfDroppingChains() {
+	local table
+	nft list chains | awk '/^table/ { table = $2 " " $3 } /hook (input|output|forward) .* policy drop/ { print table }' | uniq |
+		while read -r table; do
+			[[ $table != @(ip\ filter|ip6*|bridge*|arp*) && $(nft list table "$table") != *'"muster'?(-)'*"'* ]] || continue
+			echo "muster: the nftables table $table drops by default, which may cut this container off; accept \"muster*\" there" >&2
+		done || true
+}
+
 # Prints the host's resolv.conf as the container's network can use it. Arguments: its text, and systemd-resolved's own.
 upstreamOf() {
 	local text=$1
@@ -67,6 +77,7 @@ runNameServer() {
 # Creates the network, and changes $resolver of container.sh to use it.
 createNetwork() {
 	local name
+	warnOfDroppingChains &
 	createLink
 	resolver=$(upstreamOf "$resolver" "$upstream")
 	hash dnsmasq 2>/dev/null || return 0

@@ -15,7 +15,7 @@ import { awaitDeparture, moveInstance } from "./move-plans.ts";
 import { receiveInstance } from "./cross-cluster-moves.ts";
 import { replaceDisks, REPLACE_DISKS_MODES } from "./rebuild-disk-mirror.ts";
 import type { ClusterView } from "./cluster-view.ts";
-import { whyAgentPortOfInstance } from "./agent-ports.ts";
+import { whyReservedPortOfInstance } from "./reserved-ports.ts";
 import { failedPlan, lockOf, PLAN_MS_MAX, refusedPlan, type InstancePlan } from "./job-steps.ts";
 import { createInstance, importInstance, recreateDisks, type NewInstance } from "./operation-plans.ts";
 
@@ -72,7 +72,7 @@ const KINDS = {
   create_instance: kind({
     body: Type.Object(NewInstanceFields),
     plan: (view, { wish: spec }, constraints) => {
-      const reserved = whyAgentPortOfInstance(view, spec, constraints.among);
+      const reserved = whyReservedPortOfInstance(view, spec, constraints.among);
       return reserved === null
         ? createInstance(view, spec, constraints)
         : refusedPlan(`create ${spec.name}`, reserved);

@@ -17,7 +17,7 @@ import { withAddresses, withMacs, type NicRequest } from "./nics.ts";
 import { coldMoveSteps } from "./move-plans.ts";
 import { osVerificationSteps } from "./os-definitions.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
-import { whyAgentPortOfInstance } from "./agent-ports.ts";
+import { whyReservedPortOfInstance } from "./reserved-ports.ts";
 import { fixedPortOf } from "./fixed-ports.ts";
 import {
   isHostResponsive,
@@ -216,7 +216,7 @@ export function changeInstance(
   const { nics, ...others } = changes;
   const changed = { ...instance, params: changes.params ?? instance.params };
   const reserved =
-    fixedPortOf(changed) === fixedPortOf(instance) ? null : whyAgentPortOfInstance(view, changed);
+    fixedPortOf(changed) === fixedPortOf(instance) ? null : whyReservedPortOfInstance(view, changed);
   if (reserved !== null) return refusedPlan(`change ${instance.name}`, reserved);
   const nicChanges = nics === undefined ? {} : { nics: withMacs(view.registry, nics) };
   const change: Command = { type: "instance.change", uuid, ...others, ...nicChanges };

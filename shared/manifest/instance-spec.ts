@@ -47,6 +47,7 @@ import { storedHealthOf } from "#shared/model/health.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
+import { whyCannotPublish } from "./published-ports.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -204,6 +205,8 @@ export function defineInstance(
     { ...spec, ...secrets, volumes },
   );
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
+  const taken = whyCannotPublish(view, existing?.name ?? name, spec.publish);
+  if (taken !== null) throw invalid([...path, "publish"], taken);
   requireVariablesFit(view.registry, path, kind, secrets, existing ? clear : null);
   const serving = defineServing(context, { ...spec, ...secrets }, existing);
   const uuid = existing?.uuid ?? newUuid();

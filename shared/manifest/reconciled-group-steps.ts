@@ -1,4 +1,4 @@
-import { whyAgentPort } from "#shared/instances/agent-ports.ts";
+import { whyReservedPort } from "#shared/instances/reserved-ports.ts";
 import { fixedPortOf } from "#shared/instances/fixed-ports.ts";
 import { allocationRequestOf } from "#shared/scaling-groups/template-allocation-request.ts";
 import type { DocumentPath } from "#shared/contract/check-document.ts";
@@ -119,7 +119,7 @@ function requireNoAgentPort(
     return typeof template === "string" ? null : fixedPortOf(allocationRequestOf(template, 0));
   };
   const port = portOf(desired);
-  const rule = whyAgentPort(view, port);
+  const rule = whyReservedPort(view, port);
   if (rule !== null && (existing === undefined || port !== portOf(describeScalingGroup(view, existing))))
     throw invalid(path, rule);
 }

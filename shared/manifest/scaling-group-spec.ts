@@ -46,6 +46,7 @@ import { defineSite } from "./site-spec.ts";
 import { storedHealthOf, type HealthMap } from "#shared/model/health.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
+import { whyCannotPublish } from "./published-ports.ts";
 
 // Converts between a scaling group with its profile and policies, and its description as a scaling group.
 
@@ -204,6 +205,8 @@ function defineInClearText(
     policies: sortedMap(policies),
   };
   const { kind } = pinImage(view, short.image ?? "");
+  const taken = whyCannotPublish(view, name, short.publish);
+  if (taken !== null) throw invalid([...path, "publish"], taken);
   requireVariablesFit(view.registry, path, kind, short, before);
   for (const field of ["health", "https"] as const)
     if (spec[field] !== undefined && short.image !== undefined && pinImage(view, short.image).kind === "vm")

@@ -1,4 +1,4 @@
-import { whyAgentPort } from "#shared/instances/agent-ports.ts";
+import { whyReservedPort } from "#shared/instances/reserved-ports.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { isWildcard } from "#shared/lib/ip-address.ts";
@@ -151,7 +151,7 @@ function whyReserved(
   listeners: ReturnType<typeof listenersOf>,
 ): string | null {
   if (claimedPorts(view.registry).has(port)) return `port ${port} belongs to a database; choose another port`;
-  return whyAgentPort(
+  return whyReservedPort(
     view,
     port,
     listeners.map(({ peer, bound }) => ({ peer, address: bound })),

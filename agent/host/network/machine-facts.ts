@@ -19,6 +19,8 @@ export interface MachineFacts {
   readonly resolver: string | null;
   /** The ports of the instances' range at which other users' programs listen. */
   readonly foreignPorts: readonly number[];
+  /** All TCP ports with a listener. */
+  readonly listeningPorts: readonly number[];
 }
 
 const ETHERNET_MTU = 1500;
@@ -43,6 +45,7 @@ export async function readMachineFacts(nic: string | undefined): Promise<Machine
     nicMtu: Number(mtu) || ETHERNET_MTU,
     routes: parseRoutes(routes),
     resolver: resolver === "0.0.0.0" ? "127.0.0.1" : resolver,
+    listeningPorts: listeners.map(({ port }) => port),
     foreignPorts: listeners.flatMap(({ port, uid }) =>
       isForeign(uid) && port >= INSTANCE_PORTS.first && port <= INSTANCE_PORTS.last ? port : [],
     ),

@@ -89,7 +89,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   #isCurrent = false;
   #memory = NO_MEMORY;
   #stored = NO_MEMORY;
-  #machine: (MachineFacts & { readonly atMs: number }) | null = null;
+  #machine: (MachineFacts & { readonly subject: string; readonly atMs: number }) | null = null;
   /** The plan that this agent has put in force; null after its removal, and undefined if unknown. */
   #applied: NetworkPlan | null | undefined;
   #implementation = "";
@@ -133,7 +133,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const blocked = plan?.tunnel?.peers.filter(({ key }) => this.#monitor.isBlocked(key)) ?? [];
     const owners = blocked.length === 0 ? null : this.#ownersOfKeys();
     const hasTraffic = state.members.size > 1 && (hasDatabases(state) || state.instances.size > 0);
-    const [failure, missing] = [this.#failure?.why ?? this.#whyOverlapping(), hasTraffic ? this.#whyNoTunnel() : null];
+    const [failure, missing] = [this.#failure?.why ?? this.#whyOverlapping() ?? this.#whyUnpublished(), hasTraffic ? this.#whyNoTunnel() : null];
     return [
       ...(failure === null ? [] : [{ kind: "firewall_failed", of: "", why: failure } as const]),
       ...(missing === null ? [] : [{ kind: "tunnel_missing", of: "", why: missing } as const]),
@@ -226,7 +226,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   }
 
   async #run(signal: AbortSignal): Promise<number> {
-    const { registry, root, clock } = this.#deps;
+    const { registry, root } = this.#deps;
     const member = this.#member;
     this.#isCurrent ||= registry.status().ageMs !== null && member !== undefined;
     if (member === undefined && !this.#wasMember) this.#memory = NO_MEMORY;
@@ -235,8 +235,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
       member !== undefined &&
       isLoopback(member.addr) &&
       Object.keys(this.#memory.attachments).length + publishersOf(registry.state).length === 0;
-    if (!isIdle && (member ?? this.#memory.plan) && clock.monotonicMs() - (this.#machine?.atMs ?? -Infinity) >= MACHINE_EVERY_MS)
-      this.#machine = { ...(await readMachineFacts(this.#nic())), atMs: clock.monotonicMs() };
+    if (!isIdle && (member ?? this.#memory.plan)) await this.#readMachine();
     if (this.#isCurrent && !isIdle) this.#registration.start().wake();
     const before = this.#memory.plan;
     if (isIdle || root === null || this.#machine?.hasFirewall === false) this.#memory = { ...this.#memory, plan: null };
@@ -245,6 +244,14 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
       await Promise.all([this.#apply(before, signal), this.#store()]);
     if (this.#wasMember && !this.#isCurrent) return CATCH_UP_POLL_MS;
     return this.#failure === null ? MACHINE_EVERY_MS : RETRY_MS;
+  }
+
+  /** Reads the machine's facts again if they are old, or were read for another address or other published ports. */
+  async #readMachine(): Promise<void> {
+    const [{ registry, clock }, nic] = [this.#deps, this.#nic()];
+    const subject = [nic, ...publishersOf(registry.state).map(({ publication }) => publication.port)].join(" ");
+    if (this.#machine?.subject === subject && clock.monotonicMs() - this.#machine.atMs < MACHINE_EVERY_MS) return;
+    this.#machine = { ...(await readMachineFacts(nic)), subject, atMs: clock.monotonicMs() };
   }
 
   #plan(self: Member): void {
@@ -270,6 +277,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
         openPorts: [...agentPorts, ...this.#exposed, ...machine.foreignPorts.filter((one) => !used.has(one))],
         proxyAddress: proxyAddress(),
         resolver: machine.resolver,
+        listeningPorts: machine.listeningPorts,
         ownPorts,
       },
     );
@@ -351,6 +359,13 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const routes = this.#machine?.routes.filter(({ size }) => size <= 2 ** 16) ?? [];
     const used = blocks.find((block) => routes.some((route) => overlap(route, blockOf(block))));
     return used === undefined ? null : `its own routes overlap ${used}; choose another range with the setting workload_network`;
+  }
+
+  #whyUnpublished(): string | null {
+    const taken = publishersOf(this.#deps.registry.state).find(
+      ({ publication: { protocol, port } }) => protocol === "tcp" && this.#machine?.listeningPorts.includes(port),
+    );
+    return taken === undefined ? null : `another program listens at port ${taken.publication.port}, which ${taken.name} publishes`;
   }
 
   #ownersOfKeys(): ReadonlyMap<string, MemberId> {

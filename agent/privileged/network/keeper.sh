@@ -10,7 +10,7 @@ export LC_ALL=C
 cd "$1" || exit 1
 directory=$PWD
 IPV4=/proc/sys/net/ipv4
-TICK_S=2 TICKS_PER_REPAIR=5
+TICK_S=2 REPAIR_EVERY_S=8
 # The plan's variables; see apply.ts.
 table='' prefix='' tunnel='' reflector_out='' reflector_in='' checked='' gateway='' mtu='' forwards=''
 guard='' implementation='' userspace=''
@@ -156,6 +156,8 @@ passIptables() {
 
 loadRules() { nft --file applied/rules.nft; }
 
+hasTables() { nft "list chain inet $table input; list table ip $table; list table ip ${table}_routing" >/dev/null 2>&1; }
+
 hasChanged() { [[ ! -e former/$1 || $(<"applied/$1") != "$(<"former/$1")" ]]; }
 
 # Carries out the parts of the plan in applied/ that differ from the one in former/.
@@ -164,8 +166,8 @@ applyPlan() {
 	hash nft ip 2>/dev/null || fail "nft or ip is not installed; install the packages nftables and iproute2" || return
 	hasChanged variables && is_new=yes
 	[ -e $before ] || before=attempted-routes
-	{ ! hasChanged rules.nft || loadRules; } && ensureGuard || return
 	[ -z "$is_new" ] || { passIptables && ensureReflector; } || return
+	{ ! hasChanged rules.nft || loadRules; } && ensureGuard || return
 	local tunnel_status=0
 	if [ -n "$is_new" ] || hasChanged wireguard.conf; then ensureTunnel || tunnel_status=1; fi
 	if [ -n "$is_new" ] || hasChanged routes; then
@@ -179,10 +181,10 @@ applyPlan() {
 
 # Restores what another program has removed.
 repair() {
-	nft list chain inet "$table" input >/dev/null 2>&1 || { loadRules && ensureGuard again; }
+	[[ -z $forwards || -e $IPV4/conf/$reflector_in ]] || { ensureReflector && loadRules; }
+	hasTables || { loadRules && ensureGuard again; }
 	passIptables
 	[[ -z $mtu || -e $IPV4/conf/$tunnel ]] || ensureTunnel
-	[[ -z $forwards || -e $IPV4/conf/$reflector_in ]] || ensureReflector
 	changeRoutes applied/routes /dev/null
 }
 
@@ -200,7 +202,7 @@ removeAll() {
 		while read -r rule; do $program --wait 5 --delete $rule --jump ACCEPT 2>/dev/null; done < <(iptablesRules)
 	done
 	[ -z "${NFT_PID:-}" ] || kill "$NFT_PID"
-	nft "add table inet $table; delete table inet $table; add table ip ${table}_routing; delete table ip ${table}_routing"
+	for rule in "inet $table" "ip $table" "ip ${table}_routing"; do nft "add table $rule; delete table $rule"; done
 	rm -rf applied former attempted-routes forwarded
 }
 
@@ -246,17 +248,17 @@ fi
 # This keeper's own transactions delete the table too, and `repair` then finds it in place.
 nft monitor tables 3>&- 9>&- 2>/dev/null > >(exec grep --line-buffered '^delete table' >&3 9>&-) &
 
-ticks=0
+repaired_at=$SECONDS
 while [ "$directory" -ef . ]; do
 	[ ! -e next ] || takePlan
 	event=''
 	read -r -t $TICK_S -u 3 event
 	[ -e applied/variables ] && [ ! -e next ] || continue
-	if [[ $event == "delete table "* ]]; then
-		nft list chain inet "$table" input >/dev/null 2>&1 || repair
-	elif [ -z "$event" ]; then
-		ensureGuard
-		[[ -z $mtu || -e $IPV4/conf/$tunnel ]] && ((++ticks % TICKS_PER_REPAIR)) || repair
+	ensureGuard
+	if ((SECONDS - repaired_at >= REPAIR_EVERY_S)) || [[ -n $mtu && ! -e $IPV4/conf/$tunnel ]] ||
+		{ [[ $event == "delete table "* ]] && ! hasTables; }; then
+		repair
+		repaired_at=$SECONDS
 	fi 2>/dev/null
 done
 removeAll

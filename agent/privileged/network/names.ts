@@ -6,7 +6,7 @@ export interface NetworkNames {
   readonly tunnel: string;
   /** What precedes the number of a container's device. */
   readonly container: string;
-  /** A veth pair that returns a packet to the host as if it had just arrived; see `entranceChains`. */
+  /** A veth pair that returns a packet to the host as if it had just arrived; see `reflectingChains`. */
   readonly reflector: { readonly out: string; readonly in: string };
 }
 

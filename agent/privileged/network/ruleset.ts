@@ -19,24 +19,20 @@ export function rulesetOf(plan: NetworkPlan, names: NetworkNames): string {
   const chains = {
     ...filterChains(plan, names),
     ...serviceChains(plan, names),
-    ...entranceChains(plan, names),
+    ...entranceChains(plan),
     ...programChains(),
   };
-  return [
-    `add table inet ${names.table}`,
-    `delete table inet ${names.table}`,
-    `table inet ${names.table} {`,
-    ...setsOf(plan),
-    ...Object.entries(chains).map(([name, rules]) => `chain ${name} {\n\t${rules.join("\n\t")}\n}`),
-    "}\n",
-  ].join("\n");
+  return tableOf(`inet ${names.table}`, setsOf(plan), chains) + tableOf(`ip ${names.table}`, [], reflectingChains(plan, names));
+}
+
+function tableOf(name: string, sets: readonly string[], chains: Chains): string {
+  const rules = Object.entries(chains).map(([chain, lines]) => `chain ${chain} {\n\t${lines.join("\n\t")}\n}`);
+  return [`add table ${name}`, `delete table ${name}`, `table ${name} {`, ...sets, ...rules, "}\n"].join("\n");
 }
 
 /** Whether the host passes packets to containers, its own or other hosts'. */
 export const isForwarding = ({ containers, published }: NetworkPlan): boolean =>
   containers.length + published.length > 0;
-
-const keyOfElement = (element: string): string => element.replace(/ : .*/, "");
 
 function setsOf(plan: NetworkPlan): readonly string[] {
   const { containers, published } = plan;
@@ -89,8 +85,6 @@ function setsOf(plan: NetworkPlan): readonly string[] {
     ),
     set("private_forwards", "inet_service : ipv4_addr . inet_service", forwarded(true)),
     set("public_forwards", "inet_service : ipv4_addr . inet_service", forwarded(false)),
-    set("private_forwards_ports", "inet_service", forwarded(true).map(keyOfElement)),
-    set("public_forwards_ports", "inet_service", forwarded(false).map(keyOfElement)),
   ];
 }
 
@@ -212,51 +206,55 @@ function serviceChains({ services, subnet, resolver }: NetworkPlan, names: Netwo
   };
 }
 
-/**
- * The ports of the host that lead to containers. Plain NAT would bypass the host's firewall, as Docker's does. So a
- * connection from outside is not translated at once. Its first packet passes the input rules as for any listening port,
- * and `admitted` then sends it through the reflector. Arriving from there, it is translated, and the connection's later
- * packets follow it.
- */
-function entranceChains(plan: NetworkPlan, { reflector }: NetworkNames): Chains {
-  const [{ address, subnet, published }, forwards] = [plan, isForwarding(plan)];
-  const keyOf = ({ protocol, port }: (typeof published)[number]): readonly [string, string] => [
-    `${text.protocol(protocol)} . ${text.port(port)}`,
-    `published_${protocol}_${port}`,
-  ];
-  const perPort = published.map(
-    (one) => [keyOf(one)[1], balancing(`meta l4proto ${one.protocol}`, one.backends, one.to)] as const,
-  );
-  const [open, local] = [false, true].map((kind) => published.filter(({ isLoopback }) => isLoopback === kind));
-  const served = (open ?? []).filter(({ backends }) => backends.length > 0).map((one) => keyOf(one)[0]);
-  const atClusterAddress = text.isIpv6(text.address(address)) ? [] : [`ip daddr ${address}`];
-  const reflect = `dup to ${text.gatewayOf(subnet)} device "${reflector.out}" drop`;
+const keyOf = ({ protocol, port }: NetworkPlan["published"][number]): string => `${text.protocol(protocol)} . ${text.port(port)}`;
+
+/** Containers' ports are IPv4, so an IPv6 cluster address has none. */
+const atClusterAddress = ({ address }: NetworkPlan): string[] => (text.isIpv6(text.address(address)) ? [] : [`ip daddr ${address}`]);
+
+/** Translates the ports of the host that lead to containers, for all clients but those of `reflectingChains`. */
+function entranceChains(plan: NetworkPlan): Chains {
+  const chainOf = (one: NetworkPlan["published"][number]): string => `published_${keyOf(one).replace(" . ", "_")}`;
+  const perPort = plan.published.map((one) => [chainOf(one), balancing(`meta l4proto ${one.protocol}`, one.backends, one.to)] as const);
+  const ports = (isLoopback: boolean) => plan.published.filter((one) => one.isLoopback === isLoopback).map((one) => [keyOf(one), chainOf(one)] as const);
   return {
     ...Object.fromEntries(perPort),
     ports: [
-      ...atClusterAddress.map((at) => `${at} dnat ip to tcp dport map @private_forwards`),
+      ...atClusterAddress(plan).map((at) => `${at} dnat ip to tcp dport map @private_forwards`),
       "meta nfproto ipv4 dnat ip to tcp dport map @public_forwards",
-      ...dispatching("meta l4proto . th dport", (open ?? []).map(keyOf)),
+      ...dispatching("meta nfproto ipv4 meta l4proto . th dport", ports(false)),
     ],
+    entering: ["type nat hook prerouting priority dstnat - 9", `iifname ${OURS} fib daddr type local jump ports`],
+    local: [
+      "type nat hook output priority -110",
+      ...dispatching("ip daddr 127.0.0.0/8 meta l4proto . th dport", ports(true)),
+      "fib daddr type local jump ports",
+    ],
+  };
+}
+
+/**
+ * Plain NAT would bypass the host's firewall, as Docker's does. So a connection from outside is not translated at once.
+ * Its first packet passes the input rules as for any listening port, and is then sent through the reflector. Arriving
+ * from there, it is translated, and the connection's later packets follow it. `dup` needs a table of the family `ip`.
+ */
+function reflectingChains(plan: NetworkPlan, { reflector }: NetworkNames): Chains {
+  if (!isForwarding(plan)) return {};
+  const forwarded = (isPrivate: boolean): string[] =>
+    plan.containers.flatMap(({ ports }) => ports.filter((one) => one.isPrivate === isPrivate)).map(({ port }) => `tcp . ${text.port(port)}`);
+  const served = plan.published.filter(({ isLoopback, backends }) => !isLoopback && backends.length > 0);
+  const reflecting = (match: string, ports: readonly string[]): string[] =>
+    ports.length === 0 ? [] : [`${match} meta l4proto . th dport { ${ports.join(", ")} } goto reflect`];
+  return {
     admitted: [
       // The kernel runs a NAT chain after the filters, and only for a connection's first packet.
       "type nat hook input priority 90",
       // Only a SYN counts, because a stateless firewall passes all other packets.
-      "meta l4proto tcp tcp flags & (syn | ack | rst | fin) != syn accept",
-      ...[
-        ...atClusterAddress.map((at) => `${at} tcp dport @private_forwards_ports`),
-        "tcp dport @public_forwards_ports",
-        ...(served.length === 0 ? [] : [`meta l4proto . th dport { ${served.join(", ")} }`]),
-      ].map((match) => `meta nfproto ipv4 ${match} goto reflect`),
+      "tcp flags & (syn | ack | rst | fin) != syn accept",
+      ...atClusterAddress(plan).flatMap((at) => reflecting(at, forwarded(true))),
+      ...reflecting("fib daddr type local", [...forwarded(false), ...served.map(keyOf)]),
     ],
     // A program of the host keeps a port on which it listens.
-    reflect: ["socket wildcard <= 1 accept", ...(forwards ? [`meta nfproto ipv4 ${reflect}`] : [])],
-    entering: ["type nat hook prerouting priority dstnat - 9", `iifname ${OURS} fib daddr type local jump ports`],
-    local: [
-      "type nat hook output priority -110",
-      ...dispatching("ip daddr 127.0.0.0/8 meta l4proto . th dport", (local ?? []).map(keyOf)),
-      "fib daddr type local jump ports",
-    ],
+    reflect: ["socket wildcard <= 1 accept", `dup to ${text.gatewayOf(plan.subnet)} device "${reflector.out}" drop`],
   };
 }
 

@@ -2,7 +2,7 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isBridgedGuest } from "#shared/instances/nics.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { canonicalAddress, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
-import type { EndedFlows, NetworkPlan, PlannedContainer, Tunnel } from "#shared/model/network-plan.ts";
+import type { EndedFlows, NetworkPlan, PlannedContainer, PlannedPublication, Tunnel } from "#shared/model/network-plan.ts";
 import { rangeOf, serviceBlockOf, subnetFor } from "#shared/model/network-range.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -36,6 +36,8 @@ export interface NetworkFacts extends PortFacts, Pick<LinkFacts, "proven"> {
   readonly networks: readonly string[];
   /** The setting `database_network` is `direct`. */
   readonly hasDirectDatabases: boolean;
+  /** The TCP ports with a listener, which a `publish` must not take over. */
+  readonly listeningPorts: readonly number[];
   readonly proxyAddress: string;
   readonly resolver: string | null;
   readonly attachments: Attachments;
@@ -70,7 +72,8 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
   const attached = Object.entries(facts.attachments).filter(([, { address }]) => isIn(subnet, address));
   const names = new Map(attached.flatMap(([, { services }]) => Object.entries(services)));
   const listeners = { balancer: self.addr, proxy: facts.proxyAddress };
-  const [published, publicPorts] = [publicationsOf(view, reach), publicPortsOf(registry)];
+  const isFree = ({ protocol, port }: PlannedPublication): boolean => protocol === "udp" || !facts.listeningPorts.includes(port);
+  const [published, publicPorts] = [publicationsOf(view, reach).filter(isFree), publicPortsOf(registry)];
   const open = [...publicPorts, ...published.flatMap(({ protocol, port }) => (protocol === "tcp" ? port : []))];
   const plan: NetworkPlan = {
     address: self.addr,

@@ -1,5 +1,4 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { isRecord } from "#shared/lib/json.ts";
 import { containerPortsOf, hasOwnNetwork } from "#shared/model/container-network.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { healthPathOf } from "#shared/model/health.ts";
@@ -7,7 +6,7 @@ import type { PlannedPublication, PlannedService } from "#shared/model/network-p
 import { addressTargetOf, type AddressTarget } from "#shared/registry/queries/addresses.ts";
 import { databaseNamed, isDatabaseName } from "#shared/registry/queries/databases.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
-import { publishersOf } from "#shared/registry/queries/publications.ts";
+import { publishersOf, templateListOf } from "#shared/registry/queries/publications.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { instancesOf, isBalancedByRequest, routesOfTarget } from "#shared/scaling-groups/address-balancers.ts";
@@ -35,9 +34,7 @@ export function hostNamesOf(registry: Readonly<RegistryState>, name: string): re
   const target = isDatabaseName(registry, name) ? null : addressTargetOf(registry, name);
   if (target === null) return [name];
   if ("instance" in target) return [name, ...(target.instance.aliases ?? [])];
-  const properties = registry.profiles.get(target.group.profile)?.spec["properties"];
-  const aliases = isRecord(properties) ? properties["aliases"] : [];
-  return [name, ...(Array.isArray(aliases) ? aliases.map(String) : [])];
+  return [name, ...templateListOf(registry, target.group, "aliases").map(String)];
 }
 
 export function serviceOf(view: ClusterView, name: string, at: Listeners, reach: Reach): Omit<PlannedService, "address"> {

@@ -1,4 +1,4 @@
-import { agentPortsOf } from "#shared/instances/agent-ports.ts";
+import { reservedPortsOf } from "#shared/instances/reserved-ports.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
@@ -36,7 +36,7 @@ interface PortRange {
 export function portFor(view: ClusterView, range: PortRange): number | null {
   const { registry } = view;
   const taken = [...registry.members.keys()].flatMap((peer) => liveReportOf(view, peer)?.takenPorts ?? []);
-  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken, ...agentPortsOf(view)]), range);
+  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken, ...reservedPortsOf(view)]), range);
   return port;
 }
 

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { whyAgentPort } from "#shared/instances/agent-ports.ts";
+import { whyReservedPort } from "#shared/instances/reserved-ports.ts";
 import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { failedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
@@ -64,7 +64,7 @@ export function createDatabaseSteps(
     return refused(what, `its login would have the same name, which ${engine} reserves; choose another name`);
   const obstacle =
     whyNoSharding(engine, spec) ??
-    whyAgentPort(view, spec.port) ??
+    whyReservedPort(view, spec.port) ??
     (spec.tls === undefined ? null : whyNoTls(view.registry, engine)) ??
     (spec.promise === "safe" ? whyOptionsUnsafe(engine, spec.options ?? {}, replicas.length) : null);
   if (obstacle !== null) return refused(what, obstacle);

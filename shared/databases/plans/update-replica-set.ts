@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { whyAgentPort } from "#shared/instances/agent-ports.ts";
+import { whyReservedPort } from "#shared/instances/reserved-ports.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -236,8 +236,8 @@ function whyTaken(
   if (readPort !== null && ([port, database.port].includes(readPort) || isInUse(readPort)))
     return `port ${readPort} is in use; choose another read port`;
   return (
-    whyAgentPort(view, port === database.port ? null : (port ?? null)) ??
-    whyAgentPort(view, readPort === database.readPort ? null : readPort)
+    whyReservedPort(view, port === database.port ? null : (port ?? null)) ??
+    whyReservedPort(view, readPort === database.readPort ? null : readPort)
   );
 }
 

@@ -1,7 +1,9 @@
 import { byText } from "#shared/lib/canonical-json.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
-import { hostPortOf, parsePublish, type Publication } from "#shared/model/published-ports.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { hostPortOf, parsePublish, type Publication, type Publish } from "#shared/model/published-ports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { nodeIdOf } from "./instance-owners.ts";
 
@@ -38,4 +40,19 @@ export function publishersOf(state: State): Publisher[] {
       if (!byPort.has(key)) byPort.set(key, { name: workloadNameOf(state, instance), publication, publicationOf });
     }
   return [...byPort].toSorted(([a], [b]) => byText(a, b)).map(([, publisher]) => publisher);
+}
+
+/** Returns a list among the fields of a group's template. */
+export function templateListOf({ profiles }: State, group: ScalingGroup, field: "publish" | "aliases"): readonly unknown[] {
+  const properties = profiles.get(group.profile)?.spec["properties"];
+  const list = isRecord(properties) ? properties[field] : null;
+  return Array.isArray(list) ? list : [];
+}
+
+/** Maps each published port, such as `2222/tcp`, to its workload. A group has its ports also without an instance. */
+export function publishedPortsOf(state: State): ReadonlyMap<string, Pick<Publisher, "name" | "publication">> {
+  const ofGroups = state.scalingGroups.values().flatMap((group) =>
+    parsePublish(templateListOf(state, group, "publish") as Publish).map((publication) => ({ name: group.name, publication })),
+  );
+  return new Map([...ofGroups, ...publishersOf(state)].map((one) => [hostPortOf(one.publication), one]));
 }

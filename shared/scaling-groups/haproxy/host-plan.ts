@@ -18,6 +18,7 @@ import { HTTP_PORT, HTTPS_PORT, namesOf } from "#shared/model/https.ts";
 import { lacksIpv6 } from "#shared/registry/level-6/readers.ts";
 import { addressOfGroup, addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import { publishedPortsOf } from "#shared/registry/queries/publications.ts";
 import { certificateSourcesOf, type Site } from "#shared/registry/queries/sites.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -163,6 +164,7 @@ function sitePool(view: ClusterView, site: Site): Pool {
 function isHttpPortTaken({ registry }: ClusterView, { member }: Host): boolean {
   return (
     groupOnPort(registry, HTTP_PORT) !== undefined ||
+    publishedPortsOf(registry).has(`${HTTP_PORT}/tcp`) ||
     instancesOn(registry, member.peer).instances.some((one) => requestedPortOf(one) === HTTP_PORT)
   );
 }

@@ -2,7 +2,7 @@ import { spawnSync } from "node:child_process";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { describe, expect, test } from "vitest";
+import { describe, test, vi } from "vitest";
 
 import { userOf } from "#agent/privileged/unit-users.ts";
 import type { NetworkPlan, PlannedContainer, Tunnel, TunnelPeer } from "#shared/model/network-plan.ts";
@@ -65,12 +65,12 @@ async function twoApplications(lab: NetworkLab, changes: Partial<NetworkPlan> = 
     two.container(REMOTE),
   ]);
   await Promise.all([front.serve("front", 80), local.serve("local", 80), remote.serve("remote", 80, 5353)]);
-  await expect.poll(() => one.call(two.address, 15_002), HEALS).toBe("remote 80 203.0.113.1");
+  await vi.waitUntil(async () => (await one.call(two.address, 15_002)) === "remote 80 203.0.113.1", HEALS);
   return { one, two, stranger, front, local, remote, first, second };
 }
 
 describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the workloads' network", { timeout: 90_000 }, () => {
-  test("carries the hosts' private ports through the tunnel, once it is routed, and closes them to others", async () => {
+  test("carries the hosts' private ports through the tunnel, once it is routed, and closes them to others", async ({ expect }) => {
     using lab = new NetworkLab();
     const { one, two, stranger } = await threeMachines(lab);
     await two.serve("two", 20_000, 22_222, 9444);
@@ -97,7 +97,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     expect(await stranger.call(two.address, 20_000)).toBe("two 20000 203.0.113.9");
   });
 
-  test("lets a container reach what it names at any port, by DNS too, and nothing else of the cluster", async () => {
+  test("lets a container reach what it names at any port, by DNS too, and nothing else of the cluster", async ({ expect }) => {
     using lab = new NetworkLab();
     const { one, two, stranger, front, local } = await twoApplications(lab, { publicPorts: [8080], resolver: "127.0.0.1" });
     await stranger.run("ip address add 169.254.7.7/32 dev eth0");
@@ -120,7 +120,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     expect(await Promise.all([stranger.call(LOCAL, 80), stranger.call("10.208.16.1", 7777), stranger.call(one.address, 15_001)])).toEqual(["none", "none", "none"]);
   });
 
-  test("moves a name's flows to its new container, serves a container's own name, and asks the receiving host", async () => {
+  test("moves a name's flows to its new container, serves a container's own name, and asks the receiving host", async ({ expect }) => {
     using lab = new NetworkLab();
     const { one, two, front, first, second } = await twoApplications(lab);
     const flow = { ...UDP, from: 4000 };
@@ -137,7 +137,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     expect(await front.call(SERVICE, 80)).toBe("none");
   });
 
-  test("serves published ports on every host, behind the host's firewall", async () => {
+  test("serves published ports on every host, behind the host's firewall", async ({ expect }) => {
     using lab = new NetworkLab();
     const published = [
       { protocol: "tcp", port: 2222, to: 80, isLoopback: false, backends: [REMOTE] },
@@ -160,7 +160,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     expect(await stranger.call(one.address, 2222)).toBe("one 2222 203.0.113.9");
   });
 
-  test("keeps a program from other applications and from link-local addresses", async () => {
+  test("keeps a program from other applications and from link-local addresses", async ({ expect }) => {
     using lab = new NetworkLab();
     const { one, two, stranger } = await twoApplications(lab, { programs: [{ uuid: "a", ports: [15_003] }] });
     await stranger.run("ip address add 169.254.7.7/32 dev eth0");
@@ -173,7 +173,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     expect(await reachedBy("balancer-host")).toEqual(["one", "outside", "one", "local", "remote", "local", "outside"]);
   });
 
-  test("fails closed when the rules are flushed, heals, and outlasts its keeper", async () => {
+  test("fails closed when the rules are flushed, heals, and outlasts its keeper", async ({ expect }) => {
     using lab = new NetworkLab();
     const { one, two, stranger, front } = await twoApplications(lab);
     await one.serve("one", 7777, 20_000);
@@ -193,7 +193,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     await expect.poll(() => front.call(SERVICE, 80), HEALS).toBe(`remote 80 ${FRONT}`);
   });
 
-  test("leaves the host no router, and removes all that it has added", async () => {
+  test("leaves the host no router, and removes all that it has added", async ({ expect }) => {
     using lab = new NetworkLab();
     const { one, stranger } = await twoApplications(lab);
     const inner = await lab.machine();
@@ -215,7 +215,7 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     await expect.poll(() => one.run(`set +e; ${leftovers}; true`)).toBe("");
   });
 
-  test("passes large packets over a path of 1,280 bytes that drops fragments", async () => {
+  test("passes large packets over a path of 1,280 bytes that drops fragments", async ({ expect }) => {
     using lab = new NetworkLab();
     const { one, two, front, first, second } = await twoApplications(lab);
     await (await lab.switch).run("ip link set port2 mtu 1280");

@@ -1,0 +1,41 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { fixedPortOf, INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
+import { whyReservedPort } from "#shared/instances/reserved-ports.ts";
+import { HTTP_PORT, HTTPS_PORT } from "#shared/model/https.ts";
+import { hostPortOf, parsePublish, type Publication, type Publish } from "#shared/model/published-ports.ts";
+import { claimedPorts } from "#shared/registry/queries/database-claims.ts";
+import { publishedPortsOf } from "#shared/registry/queries/publications.ts";
+import { describeSite, sitesOf } from "#shared/registry/queries/sites.ts";
+import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
+import { groupOnPort } from "#shared/scaling-groups/effective-policies.ts";
+
+/** Returns why a workload cannot publish these ports, or null if it can. What it publishes already stays its own. */
+export function whyCannotPublish(view: ClusterView, name: string, publish: Readonly<Publish> = []): string | null {
+  if (publish.length === 0) return null;
+  const owners = publishedPortsOf(view.registry);
+  for (const one of parsePublish(publish)) {
+    const owner = owners.get(hostPortOf(one))?.name;
+    if (owner !== undefined && owner !== name) return `port ${hostPortOf(one)} is published by ${owner}`;
+    const rule = owner === undefined ? whyTaken(view, one) : null;
+    if (rule !== null) return rule;
+  }
+  return null;
+}
+
+function whyTaken(view: ClusterView, { port, protocol }: Publication): string | null {
+  const { registry } = view;
+  if (protocol === "udp") {
+    const isMeshPort = (one: { readonly port: number; readonly setting: string }): boolean =>
+      one.setting === "mesh_listen" && (one.port === port || one.port + 1 === port);
+    const isOwn = registry.members.keys().some((peer) => view.membership.view(peer).report?.listeners?.some(isMeshPort));
+    return isOwn ? `port ${port}/udp is muster's own; choose another port` : null;
+  }
+  const isChosen = [INSTANCE_PORTS, { first: ADDRESS_PORTS.first, last: ADDRESS_PORTS.first + ADDRESS_PORTS.count - 1 }];
+  const range = isChosen.find(({ first, last }) => port >= first && port <= last);
+  if (range !== undefined) return `muster chooses the ports from ${range.first} to ${range.last} itself; choose another port`;
+  if (claimedPorts(registry).has(port)) return `port ${port} belongs to a database; choose another port`;
+  const holder = groupOnPort(registry, port) ?? registry.instances.values().find((one) => fixedPortOf(one) === port);
+  if (holder !== undefined) return `port ${port} is already the port of ${holder.name}`;
+  const [site] = port === HTTP_PORT || port === HTTPS_PORT ? sitesOf(registry) : [];
+  return site === undefined ? whyReservedPort(view, port) : `port ${port} is needed for the https of ${describeSite(site)}`;
+}
