@@ -205,7 +205,7 @@ export function defineInstance(
     { ...spec, ...secrets, volumes },
   );
   if (problem !== undefined) throw invalid([...path, problem.field], problem.rule);
-  const taken = whyCannotPublish(view, existing?.name ?? name, spec.publish);
+  const taken = whyCannotPublish(view, spec.publish, existing ?? { name });
   if (taken !== null) throw invalid([...path, "publish"], taken);
   requireVariablesFit(view.registry, path, kind, secrets, existing ? clear : null);
   const serving = defineServing(context, { ...spec, ...secrets }, existing);

@@ -9,13 +9,20 @@ import { describeSite, sitesOf } from "#shared/registry/queries/sites.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import { groupOnPort } from "#shared/scaling-groups/effective-policies.ts";
 
+interface Workload {
+  readonly name: string | undefined;
+  /** What it publishes now. */
+  readonly publish?: Readonly<Publish> | undefined;
+}
+
 /** Returns why a workload cannot publish these ports, or null if it can. What it publishes already stays its own. */
-export function whyCannotPublish(view: ClusterView, name: string, publish: Readonly<Publish> = []): string | null {
+export function whyCannotPublish(view: ClusterView, publish: Readonly<Publish> = [], own: Workload): string | null {
   if (publish.length === 0) return null;
   const owners = publishedPortsOf(view.registry);
-  for (const one of parsePublish(publish)) {
+  const had = new Set(parsePublish(own.publish).map(hostPortOf));
+  for (const one of parsePublish(publish).filter((port) => !had.has(hostPortOf(port)))) {
     const owner = owners.get(hostPortOf(one))?.name;
-    if (owner !== undefined && owner !== name) return `port ${hostPortOf(one)} is published by ${owner}`;
+    if (owner !== undefined && owner !== own.name) return `port ${hostPortOf(one)} is published by ${owner}`;
     const rule = owner === undefined ? whyTaken(view, one) : null;
     if (rule !== null) return rule;
   }

@@ -205,7 +205,7 @@ function defineInClearText(
     policies: sortedMap(policies),
   };
   const { kind } = pinImage(view, short.image ?? "");
-  const taken = whyCannotPublish(view, name, short.publish);
+  const taken = whyCannotPublish(view, short.publish, { name: path.at(-1), publish: before?.publish });
   if (taken !== null) throw invalid([...path, "publish"], taken);
   requireVariablesFit(view.registry, path, kind, short, before);
   for (const field of ["health", "https"] as const)

@@ -84,8 +84,9 @@ export interface NetworkPlan {
   readonly admitted: readonly string[];
   /** The private ports that all `hosts` also reach outside the tunnel. */
   readonly directPorts: readonly PortRange[];
-  /** The TCP ports that users have published, other than by `published`. */
+  /** The TCP ports that users have opened on all hosts, other than by `published`, and on single ones. */
   readonly publicPorts: readonly number[];
+  readonly fixedPorts: readonly { readonly address: string; readonly port: number }[];
   /** The host's name server, if that is on its loopback. */
   readonly resolver: string | null;
   readonly containers: readonly PlannedContainer[];

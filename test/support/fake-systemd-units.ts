@@ -18,7 +18,7 @@ export class FakeSystemdUnits implements Disposable {
   readonly #units = new Map<string, Unit>();
 
   readonly carryOut = async (order: PrivilegedRequest): Promise<PrivilegedResponse> => {
-    if (order.do === "firewall") throw new Error("there is no firewall");
+    if (order.do === "network") throw new Error("there is no network");
     if (order.do === "maps") return { output: "" };
     if (order.do === "lvm" || order.do === "volume" || order.do === "tap" || order.do === "service")
       throw new Error(`no unit does that: ${order.do}`);

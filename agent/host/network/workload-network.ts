@@ -157,7 +157,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     this.#stack.use(instances.onChange(changed));
     const { promise } = this.#nextRun;
     this.#loop.start();
-    if (this.#memory.plan !== null) await raceTimeout(clock, WAIT_MS_MAX.start, promise);
+    if (isMember) await raceTimeout(clock, WAIT_MS_MAX.start, promise);
   }
 
   /** Applies changed options. */

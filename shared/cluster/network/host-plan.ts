@@ -1,7 +1,7 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isBridgedGuest } from "#shared/instances/nics.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
-import { canonicalAddress, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
+import { canonicalAddress, familyOf, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
 import type { EndedFlows, NetworkPlan, PlannedContainer, PlannedPublication, Tunnel } from "#shared/model/network-plan.ts";
 import { rangeOf, serviceBlockOf, subnetFor } from "#shared/model/network-range.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
@@ -15,6 +15,7 @@ import { leastMtuOf, linkOf, type LinkFacts, type PeerLink } from "./peers.ts";
 import { rangesOf } from "./port-ranges.ts";
 import {
   APPLICATION_RANGES,
+  fixedPortsOf,
   namedPortsOf,
   privateRangesOf,
   publicPortsOf,
@@ -74,7 +75,8 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
   const listeners = { balancer: self.addr, proxy: facts.proxyAddress };
   const isFree = ({ protocol, port }: PlannedPublication): boolean => protocol === "udp" || !facts.listeningPorts.includes(port);
   const [published, publicPorts] = [publicationsOf(view, reach).filter(isFree), publicPortsOf(registry)];
-  const open = [...publicPorts, ...published.flatMap(({ protocol, port }) => (protocol === "tcp" ? port : []))];
+  const fixed = fixedPortsOf(registry);
+  const open = [...publicPorts, ...fixed.flatMap(({ peer, port }) => (peer === self.peer ? port : [])), ...published.flatMap(({ protocol, port }) => (protocol === "tcp" ? port : []))];
   const plan: NetworkPlan = {
     address: self.addr,
     subnet,
@@ -90,6 +92,7 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
     ]),
     directPorts: facts.hasDirectDatabases ? replicaRangesOf(registry) : [],
     publicPorts,
+    fixedPorts: fixed.flatMap(({ peer, port }) => (addresses[peer] ?? []).filter((one) => familyOf(one) === "ipv4").map((address) => ({ address, port }))),
     resolver: facts.resolver,
     containers: attached.map(([uuid, one]) => containerOf(view, facts, uuid, one)),
     services: sorted(names.keys()).map((name) => ({ address: names.get(name) ?? "", ...serviceOf(view, name, listeners, reach) })),

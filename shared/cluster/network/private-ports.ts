@@ -8,6 +8,7 @@ import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { claimedNodePorts } from "#shared/registry/queries/database-claims.ts";
 import { databaseNamed, databases } from "#shared/registry/queries/databases.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
 import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
@@ -42,14 +43,15 @@ export interface PortFacts {
 
 const withFixedPort = defineIndex((one: Instance) => (fixedPortOf(one) === null ? [] : ["fixed"]));
 
-const fixedPortsOf = ({ instances }: State): number[] =>
-  [...withFixedPort(instances).get("fixed")].flatMap((one) => fixedPortOf(one) ?? []);
+/** Returns the ports of `params.port`, each of which is open on one host. */
+export function fixedPortsOf({ instances }: State): { readonly peer: string; readonly port: number }[] {
+  return [...withFixedPort(instances).get("fixed")].map((one) => ({ peer: assignedHostOf(one) ?? "", port: fixedPortOf(one) ?? 0 }));
+}
 
-/** Returns the ports that users have opened to everyone, other than with `publish`. */
+/** Returns the ports that users have opened on all hosts, other than with `publish`. */
 export function publicPortsOf(registry: State): number[] {
   const privatePorts = new Set(privatePortsOf(registry));
   const ports = [
-    ...fixedPortsOf(registry),
     ...registry.scalingGroups.values().map((group) => balancerOf(registry, group)?.port),
     ...databases(registry).flatMap(({ port, readPort }) => [port, readPort]),
     ...(sitesOf(registry).length > 0 ? [HTTP_PORT, HTTPS_PORT] : []),
@@ -66,7 +68,7 @@ export function namedPortsOf(registry: State, instance: Instance): number[] {
   ];
 }
 
-/** @param published The ports of `publicPortsOf`, and those of `publish`. */
+/** @param published The ports that users have opened on this host. */
 export function privateRangesOf(registry: State, self: Member, facts: PortFacts, published: readonly number[]): PortRange[] {
   const replicas = replicaPortsOf(registry);
   const proxied = facts.hasPrivateProxyPorts ? privatePortsOf(registry) : [];
@@ -101,7 +103,7 @@ export function replicaRangesOf(registry: State): PortRange[] {
 /** Returns the ports between the hosts that use the tunnel. */
 export function tunneledRangesOf(registry: State, { hasDatabases }: { readonly hasDatabases: boolean }): PortRange[] {
   const replicas = hasDatabases ? replicaRangesOf(registry).map(([first, last]) => ({ first, last })) : [];
-  return rangesOf([...APPLICATION_RANGES, ...fixedPortsOf(registry), ...replicas]);
+  return rangesOf([...APPLICATION_RANGES, ...fixedPortsOf(registry).map(({ port }) => port), ...replicas]);
 }
 
 function replicaPortsOf(registry: State): number[] {

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 
-import { guardedPortsOf } from "#shared/cluster/firewall/port-admission.ts";
+import { privateRangesOf, publicPortsOf } from "#shared/cluster/network/private-ports.ts";
+import type { Member } from "#shared/registry/records/member.ts";
 import { proxyAccessOf } from "#shared/databases/connection-url.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
@@ -132,7 +133,9 @@ async function observe(running: RunningDatabases) {
     draftNotes.push(...notes.filter((note) => note.includes("muster topology diff")));
     return { ...diff, notes: notes.filter((note) => !draftNotes.includes(note)) };
   };
-  const guarded = guardedPortsOf(state, { self: "", hasPrivatePorts: true });
+  const facts = { openPorts: [], discoveryPorts: [], hasPrivateProxyPorts: true };
+  const ranges = privateRangesOf(state, { peer: "" } as Member, facts, publicPortsOf(state));
+  const guarded = { has: (port: number) => ranges.some(([first, last]) => first <= port && port <= last) };
   const seen = {
     exported,
     unchanged: await dryRun(exported.manifest),

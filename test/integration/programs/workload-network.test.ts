@@ -99,10 +99,10 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
 
   test("lets a container reach what it names at any port, by DNS too, and nothing else of the cluster", async ({ expect }) => {
     using lab = new NetworkLab();
-    const { one, two, stranger, front, local } = await twoApplications(lab, { publicPorts: [8080], resolver: "127.0.0.1" });
+    const { one, two, stranger, front, local } = await twoApplications(lab, { publicPorts: [8080], fixedPorts: [{ address: "203.0.113.2", port: 7778 }], resolver: "127.0.0.1" });
     await stranger.run("ip address add 169.254.7.7/32 dev eth0");
     await one.run(`ip route add 169.254.7.7 via ${stranger.address}`);
-    await Promise.all([one.serve("one", 7777, 8080, 15_003, 15_004), two.serve("two", 7777, 8080), stranger.serve("outside", 80)]);
+    await Promise.all([one.serve("one", 7777, 7778, 8080, 15_003, 15_004), two.serve("two", 7777, 7778, 8080), stranger.serve("outside", 80)]);
     await lab.start([...one.enter, "dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--bind-interfaces", "--listen-address=127.0.0.1", "--address=/example.test/192.0.2.7"]);
     const wire = await capture(lab);
     expect([await front.call(SERVICE, 5353), await front.call(SERVICE, 5353, UDP)]).toEqual([`remote 5353 ${FRONT}`, `remote 5353 ${FRONT}`]);
@@ -110,10 +110,10 @@ describe.skipIf(lacksTools || netnsSkipReason() !== null).concurrent("the worklo
     expect(await front.run("cat /etc/resolv.conf; getent ahostsv4 db example.test | awk '/STREAM/ { print $1 }'")).toBe(`nameserver 127.0.0.11\n${SERVICE}\n192.0.2.7`);
     await front.run(`busybox nslookup db 127.0.0.11; busybox ping -c 1 -W 2 db; busybox ping -c 1 -W 2 ${stranger.address}`);
 
-    const open = [[stranger.address, 80], [one.address, 8080], [two.address, 8080], [one.address, 15_003]] as const;
-    expect(await Promise.all(open.map(([host, port]) => front.call(host, port)))).toEqual(["outside 80 203.0.113.1", `one 8080 ${FRONT}`, "two 8080 203.0.113.1", `one 15003 ${FRONT}`]);
+    const open = [[stranger.address, 80], [one.address, 8080], [two.address, 8080], [one.address, 15_003], [two.address, 7778]] as const;
+    expect(await Promise.all(open.map(([host, port]) => front.call(host, port)))).toEqual(["outside 80 203.0.113.1", `one 8080 ${FRONT}`, "two 8080 203.0.113.1", `one 15003 ${FRONT}`, "two 7778 203.0.113.1"]);
     expect(await one.call("169.254.7.7", 80)).toBe("outside 80 203.0.113.1");
-    const closed = [[LOCAL, 80], [REMOTE, 80], ["169.254.7.7", 80], ["10.208.16.1", 7777], ["10.208.32.1", 7777], [one.address, 7777], [two.address, 7777], [one.address, 15_001], [two.address, 15_002], [one.address, 15_004]] as const;
+    const closed = [[LOCAL, 80], [REMOTE, 80], ["169.254.7.7", 80], ["10.208.16.1", 7777], ["10.208.32.1", 7777], [one.address, 7777], [one.address, 7778], [two.address, 7777], [one.address, 15_001], [two.address, 15_002], [one.address, 15_004]] as const;
     const calls = closed.flatMap(([host, port]) => [front.call(host, port), front.call(host, port, UDP)]);
     expect(new Set([...(await Promise.all(calls)), await local.call(SERVICE, 80)])).toEqual(new Set(["none"]));
     await stranger.run(`ip route add 10.208.0.0/12 via ${one.address}`);

@@ -44,6 +44,7 @@ const FUNCTIONS = String.raw`
   wait_for() { local end=$((SECONDS + 100))
     until eval "$1" &>/tmp/last; do [ $SECONDS -lt $end ] || { echo "never: $1"; cat /tmp/last; muster status; exit 1; }; sleep 0.2; done; }
   api() { curl -sf --unix-socket /run/muster/muster.sock "http://localhost/muster/v1/$1" | python3 -c "import json, sys; it = json.load(sys.stdin); print($2)"; }
+  url_of() { muster databases show $1 | grep -oE -m 1 "(redis|postgresql)://[^ ]+"; }
   pid_of() { pgrep -n -f "^/dev/init -- $1"; }
   in_front() { nsenter --net --target "$(pid_of 'sleep 9999')" "$@"; }
   front() { muster instances exec front -- sh -c "$1" </dev/null; }
@@ -58,8 +59,8 @@ describe.skipIf(deb === "")("the workloads' network on packaged hosts", { shuffl
   let hosts: SystemdHosts;
   const run = async (script: string, host = "h1") => (await hosts.run(host, `cd /srv; ${FUNCTIONS}\n${script}`)).trim();
   const apply = (manifest: object) => run(`cat >m.json <<'END'\n${JSON.stringify(manifest)}\nEND\nmuster apply -f m.json --yes`);
-  const WRITE = `psql "$(muster databases url orders)" -qc "create table if not exists t (v text); insert into t values ('${PLANTED}')"
-    redis-cli --no-auth-warning -u "$(muster databases url cache)" set card ${PLANTED} | grep OK`.replace("\n", " &&");
+  const WRITE = `psql "$(url_of orders)" -qc "create table if not exists t (v text); insert into t values ('${PLANTED}')"
+    redis-cli --no-auth-warning -u "$(url_of cache)" set card ${PLANTED} | grep OK`.replace("\n", " &&");
 
   beforeAll(async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-root-"));

@@ -340,6 +340,9 @@ export class RegistryOracle {
       }
       case "member.add":
         return this.#addMember(command);
+      case "member.set_network":
+        if (!this.hosts.some(({ peer }) => peer === command.peer)) return reject("member_not_found");
+        return command.range.endsWith("/12") ? accept() : reject("bad_request");
       case "member.activate":
       case "member.update":
       case "member.configure":

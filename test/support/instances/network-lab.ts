@@ -120,6 +120,7 @@ export class LabHost extends Machine {
       admitted: [],
       directPorts: [],
       publicPorts: [],
+      fixedPorts: [],
       resolver: null,
       containers: [],
       services: [],

@@ -7,9 +7,9 @@ import {
   unitCommandOf,
   startArguments,
   toolArguments,
-  userOf,
   variablesText,
 } from "#agent/privileged/systemd-units.ts";
+import { userOf } from "#agent/privileged/unit-users.ts";
 import type { StartUnitRequest } from "#agent/ports/privileged.ts";
 
 const START: StartUnitRequest = {

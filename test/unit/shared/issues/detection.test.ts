@@ -635,25 +635,18 @@ test.each([
   );
 });
 
-test("public workload ports are one advisory, which names a private address to move to", () => {
-  const facts = seedFacts();
-  const addresses = ["203.0.113.2", "100.64.0.2"].flatMap((address) =>
-    facts.static.addresses.slice(0, 1).map((seeded) => ({ ...seeded, address })),
-  );
-  const issues = [hostIssue("ports_public")];
-  reportFrom(B, { troubles: issues, facts: { ...facts, static: { ...facts.static, addresses } } });
-  reportFrom(C, { troubles: issues });
-  change(B, { addr: "203.0.113.2" });
+test("a pair that cannot use the tunnel is one issue, and so are the hosts without one", () => {
+  change(B, { network: { subnet: "10.208.20.0/22", tunnel: { key: "", port: 9445 } } });
+  reportFrom(B, { troubles: [hostIssue("tunnel_blocked", C)] });
+  reportFrom(C, { troubles: [hostIssue("tunnel_blocked", B)] });
   expect(issuesOf(known())).toMatchObject([
-    {
-      advisory: true,
-      hosts: ["b", "c"],
-      remedy: expect.stringContaining("`muster address b 100.64.0.2`") as string,
-      command: "muster config set workload_ports_from=members",
-    },
+    { summary: "Hosts b and c cannot use the tunnel between them", command: "ufw allow 9445/udp" },
   ]);
-  reportFrom(C, { troubles: [hostIssue("firewall_failed", "", "nft is not installed")] });
-  expect(kinds()).toEqual(["firewall_failed", "workload_ports_public"]);
+  for (const peer of [B, C]) reportFrom(peer, { troubles: [hostIssue("tunnel_missing", "", "wg is not installed")] });
+  expect(issuesOf(known())).toMatchObject([{ kind: "tunnel_missing", hosts: ["b", "c"] }]);
+  expect(issuesOf(known())[0]?.advisory).not.toBe(true);
+  reportFrom(C, { troubles: [hostIssue("firewall_failed", "", "nft refused the rules")] });
+  expect(kinds()).toEqual(["firewall_failed", "tunnel_missing"]);
 });
 
 test("an option that a safe database ignores is a warning", () => {

@@ -168,6 +168,7 @@ const CONTAINER_FIELDS = {
   container_port: oneOf<number | number[]>(0, 80, [80], [8080, 22]),
   entrypoint: oneOf<string[]>([""], ["/init", `pg://app:${SECRET}@db`]),
   user: oneOf("app", "1000:50"),
+  aliases: oneOf<string[]>(["db", "db.internal"]),
 };
 
 function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
@@ -201,7 +202,7 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
   } satisfies Record<
     Exclude<
       InstanceField,
-      "image" | "disks" | "uses" | keyof typeof CONTAINER_FIELDS | FieldWith<"exported", false>
+      "image" | "disks" | "uses" | "host_network" | keyof typeof CONTAINER_FIELDS | FieldWith<"exported", false>
     >,
     unknown
   >;
@@ -212,7 +213,7 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
 }
 const containerSpecs = fc
   .tuple(specsOf(false), some(CONTAINER_FIELDS))
-  .map(([spec, own]) => ({ ...spec, image: "box", ...own, ...(own.container_port && { nics: [] }) }));
+  .map(([spec, own]) => ({ ...spec, image: "box", ...own, ...((own.container_port || own.aliases) && { nics: [] }) }));
 const specsOfGaneti = fc.oneof(specsOf(false), specsOf(true));
 const specs = fc.oneof(specsOf(false), specsOf(true), containerSpecs);
 
