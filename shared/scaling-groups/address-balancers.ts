@@ -10,7 +10,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { backendsOf, type Backend } from "./balancer-backends.ts";
 import type { HealthMonitor } from "./balancer-policy-settings.ts";
 import { effectivePolicies } from "./effective-policies.ts";
-import { balancerMonitorOf, standaloneHealthOf } from "./health-check.ts";
+import { balancerMonitorOf, balancerOf, standaloneHealthOf } from "./health-check.ts";
 import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { containerPortsOf } from "#shared/model/container-network.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
@@ -72,12 +72,18 @@ export function instancesOf({ registry }: ClusterView, target: AddressTarget | n
 }
 
 /** Balancing requests lets an instance leave although a client keeps its connection open. */
-export function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
+function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
   const { health, https } = group.desiredState;
   return (
     https !== undefined ||
     (effectivePolicies(registry, group).balancing?.isHttp ?? healthPathOf(health) !== undefined)
   );
+}
+
+/** Whether muster itself calls a workload's `$PORT`. Its name then leads there from any port. */
+export function getsRequests(view: ClusterView, target: AddressTarget): boolean {
+  if ("instance" in target) return Boolean(target.instance.https ?? healthPathOf(target.instance.health));
+  return isBalancedByRequest(view, target.group) || balancerOf(view.registry, target.group) !== null;
 }
 
 /** Returns where a container port is served by those instances that `routes` lead to. */

@@ -10,6 +10,7 @@ import { sourceOfConnection } from "./multiaddrs.ts";
 import { HandshakeLimiter } from "./handshake-limiter.ts";
 import { withCoalescedWrites } from "./libp2p-tuning.ts";
 import { limitNonMemberTraffic } from "./non-member-traffic-limit.ts";
+import { workloadDeviceAddresses } from "#agent/lib/workload-devices.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -67,8 +68,10 @@ export async function createLibp2pNode(options: {
     services: {
       listening:
         ({ transportManager }) =>
-        () =>
-          transportManager.getAddrs().map((address) => address.toString()),
+        () => {
+          const hidden = workloadDeviceAddresses();
+          return transportManager.getAddrs().map(String).filter((one) => !hidden.has(one.split("/")[2] ?? ""));
+        },
     },
     transports: [tcp({ inboundSocketInactivityTimeout: DAY_MS, outboundSocketInactivityTimeout: DAY_MS })],
     connectionEncrypters: [

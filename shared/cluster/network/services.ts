@@ -1,7 +1,6 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { containerPortsOf, hasOwnNetwork } from "#shared/model/container-network.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { healthPathOf } from "#shared/model/health.ts";
 import type { PlannedPublication, PlannedService } from "#shared/model/network-plan.ts";
 import { addressTargetOf, type AddressTarget } from "#shared/registry/queries/addresses.ts";
 import { databaseNamed, isDatabaseName } from "#shared/registry/queries/databases.ts";
@@ -9,8 +8,7 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { publishersOf, templateListOf } from "#shared/registry/queries/publications.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { instancesOf, isBalancedByRequest, routesOfTarget } from "#shared/scaling-groups/address-balancers.ts";
-import { balancerOf } from "#shared/scaling-groups/health-check.ts";
+import { instancesOf, getsRequests, routesOfTarget } from "#shared/scaling-groups/address-balancers.ts";
 
 // Where a container's names, and the published ports, lead.
 
@@ -62,12 +60,6 @@ function balancedPortsOf(view: ClusterView, target: AddressTarget, hasBackends: 
     containerPortsOf(one).length === 0 && (!hasBackends || !hasOwnNetwork(one) || getsRequests(view, target));
   if (instances.some(listensOnPort)) return null;
   return "instance" in target && hasBackends ? [] : declared;
-}
-
-/** Whether muster itself calls a workload's `$PORT`. Its name then leads there from any port. */
-function getsRequests(view: ClusterView, target: AddressTarget): boolean {
-  if ("instance" in target) return Boolean(target.instance.https ?? healthPathOf(target.instance.health));
-  return isBalancedByRequest(view, target.group) || balancerOf(view.registry, target.group) !== null;
 }
 
 /** Returns the containers of a workload that its load balancers would call. */

@@ -6,6 +6,7 @@ import type { Machine } from "#agent/host/inventory/system-reader.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { HostAddress } from "#shared/model/host-facts.ts";
+import { isWorkloadDevice } from "#agent/lib/workload-devices.ts";
 
 /** Network interface details are cached because reading the link speed queries each driver. */
 const LINK_CACHE_TTL_MS = 60_000;
@@ -74,7 +75,6 @@ export class NetworkProbe {
   }
 
   async read(): Promise<Network> {
-    // The devices of the workloads' network come and go, and their addresses are not the host's.
     const all = await this.#machine.names("/sys/class/net");
     const names = all.filter((name) => !isWorkloadDevice(name)).toSorted(byText);
     const links = await this.#links(names);
@@ -127,5 +127,3 @@ function prefixLength(info: NetworkInterfaceInfo, kind: "ipv4" | "ipv6"): number
 function realMac(text: string): string | null {
   return /^[0-9a-f]{2}(:[0-9a-f]{2})+$/i.test(text) && !/^[0:]+$/.test(text) ? text.toLowerCase() : null;
 }
-
-const isWorkloadDevice = (name: string): boolean => /^muster(?:-|veth)/.test(name);
