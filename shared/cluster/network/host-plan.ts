@@ -19,7 +19,7 @@ import {
   namedPortsOf,
   privateRangesOf,
   publicPortsOf,
-  replicaRangesOf,
+  replicaPortsOf,
   tunneledRangesOf,
   type PortFacts,
 } from "./private-ports.ts";
@@ -35,8 +35,6 @@ export interface NetworkFacts extends PortFacts, Pick<LinkFacts, "proven"> {
   readonly narrow: readonly string[];
   /** The networks of `workload_ports_from`. */
   readonly networks: readonly string[];
-  /** The setting `database_network` is `direct`. */
-  readonly hasDirectDatabases: boolean;
   /** The TCP ports with a listener, which a `publish` must not take over. */
   readonly listeningPorts: readonly number[];
   readonly proxyAddress: string;
@@ -90,7 +88,7 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
       ...[...links].flatMap(([{ peer }, link]) => (link === "direct" || link === "probing" ? (addresses[peer] ?? []) : [])),
       ...[...bridgedGuests(registry.instances).get("all")].flatMap(({ nics }) => routable(nics.flatMap(({ ip }) => ip ?? []))),
     ]),
-    directPorts: facts.hasDirectDatabases ? replicaRangesOf(registry) : [],
+    directPorts: facts.hasDirectDatabases ? rangesOf(replicaPortsOf(registry)) : [],
     publicPorts,
     fixedPorts: fixed.flatMap(({ peer, port }) => (addresses[peer] ?? []).filter((one) => familyOf(one) === "ipv4").map((address) => ({ address, port }))),
     resolver: facts.resolver,
@@ -123,7 +121,7 @@ function routable(texts: readonly string[]): string[] {
 }
 
 function tunnelOf({ registry }: ClusterView, facts: NetworkFacts, links: ReadonlyMap<Member, PeerLink>): Tunnel | null {
-  const { tunnel, self, narrow, hasDirectDatabases } = facts;
+  const { tunnel, self, narrow } = facts;
   // An address has one peer. A host that has failed may have left its own to another.
   const byAddress = new Map(
     [...links]
@@ -137,7 +135,7 @@ function tunnelOf({ registry }: ClusterView, facts: NetworkFacts, links: Readonl
     const mtu = narrow.includes(network.tunnel.key) ? leastMtuOf(address) : tunnel.mtu;
     return [{ ...network.tunnel, address, subnet: network.subnet, isRouted: link === "tunnel", mtu }];
   });
-  return { ...tunnel, ports: tunneledRangesOf(registry, { hasDatabases: !hasDirectDatabases }), peers };
+  return { ...tunnel, ports: tunneledRangesOf(registry, facts), peers };
 }
 
 function containerOf({ registry }: ClusterView, { self, subnet, ownPorts }: NetworkFacts, uuid: string, attachment: Attachments[string]): PlannedContainer {

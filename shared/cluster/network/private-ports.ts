@@ -5,7 +5,7 @@ import { isBridgedGuest, fixedAddressOf, resolveNic } from "#shared/instances/ni
 import { HTTP_PORT, HTTPS_PORT } from "#shared/model/https.ts";
 import type { PortRange } from "#shared/model/network-plan.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
-import { claimedNodePorts } from "#shared/registry/queries/database-claims.ts";
+import { claimedNodePorts, claimedPorts } from "#shared/registry/queries/database-claims.ts";
 import { databaseNamed, databases } from "#shared/registry/queries/databases.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -39,6 +39,8 @@ export interface PortFacts {
   readonly discoveryPorts: readonly number[];
   /** False if the host's `database.port_listen` publishes all proxy ports. */
   readonly hasPrivateProxyPorts: boolean;
+  /** The setting `database_network` is `direct`. */
+  readonly hasDirectDatabases: boolean;
 }
 
 const withFixedPort = defineIndex((one: Instance) => (fixedPortOf(one) === null ? [] : ["fixed"]));
@@ -70,11 +72,10 @@ export function namedPortsOf(registry: State, instance: Instance): number[] {
 
 /** @param published The ports that users have opened on this host. */
 export function privateRangesOf(registry: State, self: Member, facts: PortFacts, published: readonly number[]): PortRange[] {
-  const replicas = replicaPortsOf(registry);
   const proxied = facts.hasPrivateProxyPorts ? privatePortsOf(registry) : [];
   const ports = [
-    ...replicas,
-    ...freePorts(new Set(replicas), NODE_PORTS).take(SPARE_REPLICA_PORTS),
+    // A declared replica listens where its host's settings say, and has clients of its own.
+    ...replicaPortsOf(registry).filter((port) => port >= NODE_PORTS.first && port <= NODE_PORTS.last),
     ...registry.addresses.values().map(({ port }) => port),
     ...proxied,
     ...facts.discoveryPorts,
@@ -96,16 +97,18 @@ function hasUnknownAddress(registry: State, host: Member, instance: Instance): b
 }
 
 /** Returns the ports of all replicas, including those that a host's settings declare. */
-export function replicaRangesOf(registry: State): PortRange[] {
-  return rangesOf([NODE_PORTS, ...[...claimedNodePorts(registry)].filter((port) => port > 0)]);
+export function replicaPortsOf(registry: State): number[] {
+  const used = claimedNodePorts(registry);
+  return [...used.values().filter((port) => port > 0), ...freePorts(used, NODE_PORTS).take(SPARE_REPLICA_PORTS)];
 }
 
-/** Returns the ports between the hosts that use the tunnel. */
-export function tunneledRangesOf(registry: State, { hasDatabases }: { readonly hasDatabases: boolean }): PortRange[] {
-  const replicas = hasDatabases ? replicaRangesOf(registry).map(([first, last]) => ({ first, last })) : [];
-  return rangesOf([...APPLICATION_RANGES, ...fixedPortsOf(registry).map(({ port }) => port), ...replicas]);
-}
-
-function replicaPortsOf(registry: State): number[] {
-  return [...claimedNodePorts(registry)].filter((port) => port >= NODE_PORTS.first && port <= NODE_PORTS.last);
+/** Returns the ports between the hosts that use the tunnel. Other programs' ports do not come to depend on it. */
+export function tunneledRangesOf(registry: State, { discoveryPorts, hasDirectDatabases }: PortFacts): PortRange[] {
+  return rangesOf([
+    ...APPLICATION_RANGES,
+    ...fixedPortsOf(registry).map(({ port }) => port),
+    ...claimedPorts(registry),
+    ...discoveryPorts,
+    ...replicaPortsOf(registry),
+  ], hasDirectDatabases ? replicaPortsOf(registry) : []);
 }

@@ -133,7 +133,7 @@ async function observe(running: RunningDatabases) {
     draftNotes.push(...notes.filter((note) => note.includes("muster topology diff")));
     return { ...diff, notes: notes.filter((note) => !draftNotes.includes(note)) };
   };
-  const facts = { openPorts: [], discoveryPorts: [], hasPrivateProxyPorts: true };
+  const facts = { openPorts: [], discoveryPorts: [], hasPrivateProxyPorts: true, hasDirectDatabases: false };
   const ranges = privateRangesOf(state, { peer: "" } as Member, facts, publicPortsOf(state));
   const guarded = { has: (port: number) => ranges.some(([first, last]) => first <= port && port <= last) };
   const seen = {

@@ -59,7 +59,7 @@ describe.skipIf(deb === "")("the workloads' network on packaged hosts", { shuffl
   let hosts: SystemdHosts;
   const run = async (script: string, host = "h1") => (await hosts.run(host, `cd /srv; ${FUNCTIONS}\n${script}`)).trim();
   const apply = (manifest: object) => run(`cat >m.json <<'END'\n${JSON.stringify(manifest)}\nEND\nmuster apply -f m.json --yes`);
-  const WRITE = `psql "$(url_of orders)" -qc "create table if not exists t (v text); insert into t values ('${PLANTED}')"
+  const WRITE = `psql -w "$(url_of orders)" -qc "create table if not exists t (v text); insert into t values ('${PLANTED}')"
     redis-cli --no-auth-warning -u "$(url_of cache)" set card ${PLANTED} | grep OK`.replace("\n", " &&");
 
   beforeAll(async () => {

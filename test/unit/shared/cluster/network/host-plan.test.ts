@@ -71,15 +71,21 @@ describe("the tunnel", () => {
     ]);
   });
 
+  test("carries the databases' proxy ports and Sentinel's", () => {
+    const log = withReplicaSet(["a", "b"], { set: { port: 10_000, private_port: true } });
+    registerNetworks(log);
+    expect(planOf(log, { discoveryPorts: [26_379] }).tunnel?.ports).toEqual(expect.arrayContaining([[10_000, 10_000], [26_379, 26_379]]));
+  });
+
   test("carries declared replicas and fixed ports too, and no replica if databases are direct", () => {
     const log = withHosts(2);
     registerNetworks(log);
     log.state.nodes.set("declared", { uri: "10.0.0.1:3301" } as RegisteredNode);
     addInstance(log, 1, { host: "peer-2", params: { port: "8080" } });
-    expect(planOf(log).tunnel?.ports).toEqual([[3301, 3301], [8080, 8080], [15_000, 29_999], [31_000, 31_999]]);
+    expect(planOf(log).tunnel?.ports).toEqual([[3301, 3301], [8080, 8080], [15_000, 20_099], [31_000, 31_999]]);
     expect(planOf(log, { hasDirectDatabases: true })).toMatchObject({
       tunnel: { ports: [[8080, 8080], [15_000, 19_999], [31_000, 31_999]] },
-      directPorts: [[3301, 3301], [20_000, 29_999]],
+      directPorts: [[3301, 3301], [20_000, 20_099]],
     });
   });
 });
