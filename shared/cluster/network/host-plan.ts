@@ -72,7 +72,7 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
   const names = new Map(attached.flatMap(([, { services }]) => Object.entries(services)));
   const listeners = { balancer: self.addr, proxy: facts.proxyAddress };
   const isFree = ({ protocol, port }: PlannedPublication): boolean => protocol === "udp" || !facts.listeningPorts.includes(port);
-  const [published, publicPorts] = [publicationsOf(view, reach).filter(isFree), publicPortsOf(registry)];
+  const [published, publicPorts] = [publicationsOf(view, subnet, reach).filter(isFree), publicPortsOf(registry)];
   const fixed = fixedPortsOf(registry);
   const open = [...publicPorts, ...fixed.flatMap(({ peer, port }) => (peer === self.peer ? port : [])), ...published.flatMap(({ protocol, port }) => (protocol === "tcp" ? port : []))];
   const plan: NetworkPlan = {

@@ -9,6 +9,7 @@ import { publishersOf, templateListOf } from "#shared/registry/queries/publicati
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { instancesOf, getsRequests, routesOfTarget } from "#shared/scaling-groups/address-balancers.ts";
+import { isIn } from "./attachments.ts";
 
 // Where a container's names, and the published ports, lead.
 
@@ -81,7 +82,7 @@ function readyContainersOf(view: ClusterView, target: AddressTarget, { reaches, 
 }
 
 /** Returns the ports that every host serves. During a release, the newest ready container decides where one leads. */
-export function publicationsOf(view: ClusterView, reach: Reach): PlannedPublication[] {
+export function publicationsOf(view: ClusterView, subnet: string, reach: Reach): PlannedPublication[] {
   const ready = new Map<string, ReturnType<typeof readyContainersOf>>();
   return publishersOf(view.registry).map(({ name, publication, publicationOf }) => {
     const target = addressTargetOf(view.registry, name);
@@ -93,7 +94,10 @@ export function publicationsOf(view: ClusterView, reach: Reach): PlannedPublicat
         return own === undefined ? [] : [{ own, address }];
       });
     const { protocol, port, to, isLoopback } = serving[0]?.own ?? publication;
-    const backends = serving.flatMap(({ own, address }) => (own.to === to ? address : []));
+    const all = serving.flatMap(({ own, address }) => (own.to === to ? address : []));
+    // Only a container of the same host sees the client's address.
+    const local = all.filter((address) => isIn(subnet, address));
+    const backends = local.length > 0 ? local : all;
     return { protocol, port, to, isLoopback, backends: backends.toSorted() };
   });
 }
