@@ -8,16 +8,21 @@ import { buildPackage, builtPackage } from "#test/package/systemd/package-setup.
 const OVERCOMMIT = `muster jobs wait $(curl -sf --unix-socket /run/muster/muster.sock http://muster/2/modify -X PUT \
   -H Content-Type:application/json -d '{"ipolicy": {"vcpu-ratio": 1000, "spindle-ratio": 1000}}')`;
 
-let deb = builtPackage();
+let built = builtPackage();
+
+export async function currentPackage(): Promise<string> {
+  built ||= await buildPackage();
+  return built;
+}
 
 /** Boots hosts with the package, and creates a cluster on `h1`. */
 export async function bootPackagedHosts(
   stack: AsyncDisposableStack,
-  { count, settings = {} }: { readonly count: number; readonly settings?: object },
+  { count, settings = {}, deb: given }: { readonly count: number; readonly settings?: object; readonly deb?: string },
 ): Promise<SystemdHosts> {
   const reason = hostsSkipReason();
   if (reason !== null) throw new Error(reason);
-  deb ||= await buildPackage();
+  const deb = given ?? (await currentPackage());
   const hosts = stack.use(await SystemdHosts.boot(count));
   for (let n = 1; n <= count; n += 1) {
     await hosts.put(`h${n}`, deb, "/srv");
