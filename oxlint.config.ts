@@ -124,7 +124,13 @@ export const WALLS: Walls = {
   "agent/telemetry/metrics": [...PART, "prom-client"],
   "agent/host/systemd": PART,
   "agent/host/clients": [...PART, SUPERVISION],
-  "agent/host/network": [...PART, ...TYPEBOX, SUPERVISION, "#agent/privileged/network/apply.ts", "#agent/privileged/unit-users.ts"],
+  "agent/host/network": [
+    ...PART,
+    ...TYPEBOX,
+    SUPERVISION,
+    "#agent/privileged/network/apply.ts",
+    "#agent/privileged/unit-users.ts",
+  ],
   // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
   "agent/credentials": [...PART, ...TYPEBOX, "p-queue", "asn1js"],

@@ -76,7 +76,8 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
     parseNetwork(item) ?? `${item} is not a network like 10.0.0.0/8`;
   const rangeOf = (item: string): string | null => {
     if (isWorkloadRange(item)) return item;
-    if (item !== "auto") addProblem("workload_network", `${item} is neither auto nor a private /12, like 10.208.0.0/12`);
+    if (item !== "auto")
+      addProblem("workload_network", `${item} is neither auto nor a private /12, like 10.208.0.0/12`);
     return null;
   };
 
@@ -147,7 +148,9 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       admitted: parseList("workload_ports_from", parseAdmitted).flat(),
       range: rangeOf(text("workload_network")),
       hasDirectDatabases: values.database_network === "direct",
-      privateListeners: (["sentinel.listen", "database.health_listen"] as const).filter((key) => values[key] === undefined),
+      privateListeners: (["sentinel.listen", "database.health_listen"] as const).filter(
+        (key) => values[key] === undefined,
+      ),
     },
     sentinel: {
       listen: parseList("sentinel.listen", socketAddress),

@@ -224,7 +224,8 @@ const TABLE = {
   workload_network: {
     kind: "text",
     schema: Type.String({ maxLength: 18 }),
-    description: "the private /12 for the addresses of containers; auto avoids the hosts' routes; only for the whole cluster",
+    description:
+      "the private /12 for the addresses of containers; auto avoids the hosts' routes; only for the whole cluster",
     fallback: "auto",
   },
   database_network: choice(

@@ -99,11 +99,14 @@ export class EnvironmentResolver {
   }
 
   /** Returns where an instance listens on this host, and lets it reach what it names. */
-  async networkOf(instance: Instance): Promise<Pick<Provisions, "listenAddress" | "privateAddress" | "attach">> {
+  async networkOf(
+    instance: Instance,
+  ): Promise<Pick<Provisions, "listenAddress" | "privateAddress" | "attach">> {
     const { network, ownAddress } = this.#deps;
     const listening = listeningOf(instance, ownAddress());
     if (network === undefined) return listening;
-    for (const name of instance.uses ?? []) if (isDatabaseName(this.#deps.registry.state, name)) this.#database(name);
+    for (const name of instance.uses ?? [])
+      if (isDatabaseName(this.#deps.registry.state, name)) this.#database(name);
     if (hasOwnNetwork(instance)) return { ...listening, attach: (ports) => network.attach(instance, ports) };
     await network.admit(instance);
     return listening;

@@ -191,7 +191,18 @@ export class InstanceReconciler implements AsyncDisposable {
 
   #updateReport(outcome: ReconcileOutcome): void {
     this.#outcome = outcome;
-    const { state, why = "", limits, port, furtherPorts, address, isHeld, exposure, outdated, lost = [] } = outcome;
+    const {
+      state,
+      why = "",
+      limits,
+      port,
+      furtherPorts,
+      address,
+      isHeld,
+      exposure,
+      outdated,
+      lost = [],
+    } = outcome;
     const before = JSON.stringify(this.#report);
     const instance = this.#instance;
     const { memory, vcpus } = limits ?? { memory: instance?.memory.max ?? 0, vcpus: instance?.vcpus ?? 0 };

@@ -50,7 +50,8 @@ export function trimOutputTail(output: string): string {
 
 export function runningOutcome(status: RunningStatus): ReconcileOutcome {
   const { port, furtherPorts, address, isOverLimit, missingDefaults } = status;
-  const where = port === undefined ? {} : { port, ...(furtherPorts && { furtherPorts }), ...(address && { address }) };
+  const where =
+    port === undefined ? {} : { port, ...(furtherPorts && { furtherPorts }), ...(address && { address }) };
   return {
     state: "up",
     settled: true,

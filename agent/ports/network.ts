@@ -10,7 +10,10 @@ export interface InstanceNetwork {
   /** The subnet of this host's containers. Null before the host is a member. */
   readonly subnet: string | null;
   /** Gives a container its address. Resolves once its rules are in force, and rejects if they cannot be. */
-  attach(instance: Instance, ports: { readonly port: number; readonly furtherPorts?: FurtherPorts }): Promise<ContainerNetwork>;
+  attach(
+    instance: Instance,
+    ports: { readonly port: number; readonly furtherPorts?: FurtherPorts },
+  ): Promise<ContainerNetwork>;
   /** Resolves once any other instance of this host may reach what it names. */
   admit(instance: Instance): Promise<void>;
   /** Opens a private port to everyone, for a listener that authenticates its clients. */

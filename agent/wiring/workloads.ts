@@ -137,7 +137,11 @@ export async function openBalancers(
 }
 
 /** Opens this host's instance subsystem without starting or touching any instance. */
-export async function openInstances(base: WiringContext, cluster: ClusterComponents, network: InstanceNetwork) {
+export async function openInstances(
+  base: WiringContext,
+  cluster: ClusterComponents,
+  network: InstanceNetwork,
+) {
   const { config, settings, clock, part, timings } = base;
   const { replica, leaseManager, membership, mesh, logins } = cluster;
   const common = { registry: replica, clock, log: part("instances"), transport: mesh, network };
@@ -218,17 +222,28 @@ export async function openInstances(base: WiringContext, cluster: ClusterCompone
 
 /** Returns the address at which this host's instances reach its database proxy. */
 function proxyAddressOf({ settings }: WiringContext, { replica, mesh }: ClusterComponents): string {
-  const [own, listen] = [replica.state.members.get(mesh.self)?.addr ?? "", settings.config.database.portListen];
+  const [own, listen] = [
+    replica.state.members.get(mesh.self)?.addr ?? "",
+    settings.config.database.portListen,
+  ];
   return listen.some((one) => [own, "0.0.0.0", "::"].includes(one)) ? own : (listen[0] ?? own);
 }
 
 /** Creates this host's part of the workloads' network. Changes no rule yet. */
-export async function openNetwork(base: WiringContext, { inventory, key }: Host, cluster: ClusterComponents): Promise<WorkloadNetwork> {
+export async function openNetwork(
+  base: WiringContext,
+  { inventory, key }: Host,
+  cluster: ClusterComponents,
+): Promise<WorkloadNetwork> {
   const [{ config, settings, clock, part }, { replica: registry, membership, mesh }] = [base, cluster];
   const select = (current: Config): NetworkOptions => {
     const { admitted: networks, range, hasDirectDatabases, privateListeners } = current.network;
-    const listeners = Object.groupBy(agentListenersOf(current), ({ setting }) => (privateListeners.includes(setting) ? "private" : "open"));
-    const portsOf = (some: typeof listeners.open = []): number[] => [...new Set(some.map(({ port }) => port))];
+    const listeners = Object.groupBy(agentListenersOf(current), ({ setting }) =>
+      privateListeners.includes(setting) ? "private" : "open",
+    );
+    const portsOf = (some: typeof listeners.open = []): number[] => [
+      ...new Set(some.map(({ port }) => port)),
+    ];
     return {
       networks,
       range,

@@ -99,5 +99,7 @@ export function withAddresses(
 
 /** Whether an instance is a VM or a container with a NIC on a bridge of its host. */
 export function isBridgedGuest({ kind, nics }: Pick<Instance, "kind" | "nics">): boolean {
-  return (kind === "vm" || kind === "container") && nics.some(({ link, network }) => (link ?? network) !== null);
+  return (
+    (kind === "vm" || kind === "container") && nics.some(({ link, network }) => (link ?? network) !== null)
+  );
 }

@@ -20,7 +20,9 @@ function listenersOf({ membership }: ClusterView, peer: MemberId): readonly Agen
 
 /** Returns the TCP ports of all agents, and those that containers publish. */
 export function reservedPortsOf(view: ClusterView): readonly number[] {
-  const published = publishedPortsOf(view.registry).values().map(({ publication }) => publication);
+  const published = publishedPortsOf(view.registry)
+    .values()
+    .map(({ publication }) => publication);
   return [
     ...view.registry.members.keys().flatMap((peer) => listenersOf(view, peer)),
     ...published.filter(({ protocol }) => protocol === "tcp"),

@@ -126,19 +126,27 @@ function checkPorts(measured: DoctorMeasurements): Finding[] {
 }
 
 function checkTunnel({ host: own, others }: DoctorMeasurements): Finding[] {
-  const probes = others.flatMap(({ host, address, responds, tunnel }) => (tunnel && responds ? { host, address, ...tunnel } : []));
-  const blocked = probes.filter(({ passes }) => passes === null).map(({ host, address, port }): Finding => ({
-    check: "tunnel",
-    text: `${own} gets no reply through the tunnel to ${host} at ${hostInUrl(address)}:${port}`,
-    remedy: `allow ${port}/udp through the firewalls between ${own} and ${host}`,
-  }));
+  const probes = others.flatMap(({ host, address, responds, tunnel }) =>
+    tunnel && responds ? { host, address, ...tunnel } : [],
+  );
+  const blocked = probes
+    .filter(({ passes }) => passes === null)
+    .map(({ host, address, port }): Finding => ({
+      check: "tunnel",
+      text: `${own} gets no reply through the tunnel to ${host} at ${hostInUrl(address)}:${port}`,
+      remedy: `allow ${port}/udp through the firewalls between ${own} and ${host}`,
+    }));
   if (blocked.length > 0 || probes[0] === undefined) return blocked;
   const { implementation, mtu } = probes[0];
   const narrow = probes.filter(({ passes }) => passes !== mtu);
   const exception =
-    narrow[0] === undefined ? "" : `, but of ${narrow[0].passes} to ${formatNameList(narrow.map(({ host }) => host))}`;
+    narrow[0] === undefined
+      ? ""
+      : `, but of ${narrow[0].passes} to ${formatNameList(narrow.map(({ host }) => host))}`;
   const hosts = formatNameList(probes.map(({ host }) => host));
-  return [passed("tunnel", `WireGuard (${implementation}) works to ${hosts}, with an MTU of ${mtu}${exception}`)];
+  return [
+    passed("tunnel", `WireGuard (${implementation}) works to ${hosts}, with an MTU of ${mtu}${exception}`),
+  ];
 }
 
 /** Each probed port must be open, so that replicas follow any primary and load balancers reach every instance. */

@@ -10,7 +10,9 @@ export function networkIssues(context: IssueContext): DetectedIssue[] {
   const ofKind = (wanted: string) => reported.filter(({ kind }) => kind === wanted);
   const blocked = ofKind("tunnel_blocked").flatMap(({ member, of, since, cause }) => {
     const other = context.registry.members.get(of);
-    return other === undefined ? [] : [{ pair: [member, other].toSorted((a, b) => a.uid - b.uid), since, cause }];
+    return other === undefined
+      ? []
+      : [{ pair: [member, other].toSorted((a, b) => a.uid - b.uid), since, cause }];
   });
   const pairs = Map.groupBy(blocked, ({ pair }) => pair.map(({ name }) => name).join(" and "));
   return [
@@ -20,7 +22,8 @@ export function networkIssues(context: IssueContext): DetectedIssue[] {
       hosts: [name],
       since,
       summary: `Host ${name} cannot set up the workloads' network: ${why}`,
-      meaning: "Its workloads may not reach those of other hosts, and its private ports may follow earlier rules.",
+      meaning:
+        "Its workloads may not reach those of other hosts, and its private ports may follow earlier rules.",
       remedy: "The agent retries by itself. For details, see its log:",
       command: "journalctl -u muster -u muster-network -p warning -n 30 --no-pager",
       on: name,

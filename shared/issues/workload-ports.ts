@@ -1,12 +1,13 @@
 import { parseAddress } from "#shared/databases/discovery/advertised-sets.ts";
 import { balancerOf } from "#shared/scaling-groups/health-check.ts";
-import { routesTo } from "#shared/scaling-groups/address-balancers.ts";
+import { hasKnownPort, routesTo } from "#shared/scaling-groups/address-balancers.ts";
 import { backendsOf } from "#shared/scaling-groups/balancer-backends.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { addressOfGroup, standaloneNamed } from "#shared/registry/queries/addresses.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { PortProbe } from "./doctor-checks.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 
 const PORTS_PER_KIND_MAX = 4;
@@ -37,12 +38,15 @@ function backendsOn(view: ClusterView, { addr }: Member) {
   const { registry } = view;
   const ofGroups = [...registry.scalingGroups.values()]
     .filter((group) => balancerOf(registry, group) !== null || addressOfGroup(registry, group) !== undefined)
+    .filter((group) => !isReconciled(group) || hasKnownPort(view, { group }))
     .flatMap((group) => backendsOf(view, group));
   const served = new Set([
     ...[...registry.addresses.keys()].flatMap((name) => standaloneNamed(registry, name) ?? []),
     ...sitesOf(registry).flatMap(({ target }) => ("instance" in target ? target.instance : [])),
   ]);
-  const standalone = [...served].flatMap((instance) => routesTo(view, instance).backends);
+  const standalone = [...served]
+    .filter((instance) => hasKnownPort(view, { instance }))
+    .flatMap((instance) => routesTo(view, instance).backends);
   return [...ofGroups, ...standalone].flatMap(({ address, port }) =>
     address === addr ? { host: addr, port } : [],
   );

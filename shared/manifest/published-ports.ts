@@ -16,7 +16,11 @@ interface Workload {
 }
 
 /** Returns why a workload cannot publish these ports, or null if it can. What it publishes already stays its own. */
-export function whyCannotPublish(view: ClusterView, publish: Readonly<Publish> = [], own: Workload): string | null {
+export function whyCannotPublish(
+  view: ClusterView,
+  publish: Readonly<Publish> = [],
+  own: Workload,
+): string | null {
   if (publish.length === 0) return null;
   const owners = publishedPortsOf(view.registry);
   const had = new Set(parsePublish(own.publish).map(hostPortOf));
@@ -34,15 +38,24 @@ function whyTaken(view: ClusterView, { port, protocol }: Publication): string | 
   if (protocol === "udp") {
     const isMeshPort = (one: { readonly port: number; readonly setting: string }): boolean =>
       one.setting === "mesh_listen" && (one.port === port || one.port + 1 === port);
-    const isOwn = registry.members.keys().some((peer) => view.membership.view(peer).report?.listeners?.some(isMeshPort));
+    const isOwn = registry.members
+      .keys()
+      .some((peer) => view.membership.view(peer).report?.listeners?.some(isMeshPort));
     return isOwn ? `port ${port}/udp is muster's own; choose another port` : null;
   }
-  const isChosen = [INSTANCE_PORTS, { first: ADDRESS_PORTS.first, last: ADDRESS_PORTS.first + ADDRESS_PORTS.count - 1 }];
+  const isChosen = [
+    INSTANCE_PORTS,
+    { first: ADDRESS_PORTS.first, last: ADDRESS_PORTS.first + ADDRESS_PORTS.count - 1 },
+  ];
   const range = isChosen.find(({ first, last }) => port >= first && port <= last);
-  if (range !== undefined) return `muster chooses the ports from ${range.first} to ${range.last} itself; choose another port`;
+  if (range !== undefined)
+    return `muster chooses the ports from ${range.first} to ${range.last} itself; choose another port`;
   if (claimedPorts(registry).has(port)) return `port ${port} belongs to a database; choose another port`;
-  const holder = groupOnPort(registry, port) ?? registry.instances.values().find((one) => fixedPortOf(one) === port);
+  const holder =
+    groupOnPort(registry, port) ?? registry.instances.values().find((one) => fixedPortOf(one) === port);
   if (holder !== undefined) return `port ${port} is already the port of ${holder.name}`;
   const [site] = port === HTTP_PORT || port === HTTPS_PORT ? sitesOf(registry) : [];
-  return site === undefined ? whyReservedPort(view, port) : `port ${port} is needed for the https of ${describeSite(site)}`;
+  return site === undefined
+    ? whyReservedPort(view, port)
+    : `port ${port} is needed for the https of ${describeSite(site)}`;
 }

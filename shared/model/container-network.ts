@@ -37,7 +37,9 @@ export const Aliases = Type.Array(Type.String({ pattern: HOST_NAME, description:
   description: "Further names under which the containers that use a workload reach it.",
 });
 
-export const HostNetwork = Type.Boolean({ description: "Whether a container shares the network of its host." });
+export const HostNetwork = Type.Boolean({
+  description: "Whether a container shares the network of its host.",
+});
 
 export interface NetworkFields {
   readonly container_port?: Static<typeof ContainerPort> | undefined;
@@ -62,5 +64,7 @@ interface Networking {
 
 /** Whether an instance is a container in the workloads' network, rather than on a bridge or on its host's. */
 export function hasOwnNetwork({ kind, nics, host_network: isOnHost }: Networking): boolean {
-  return kind === "container" && isOnHost !== true && nics.every(({ link, network }) => (link ?? network) === null);
+  return (
+    kind === "container" && isOnHost !== true && nics.every(({ link, network }) => (link ?? network) === null)
+  );
 }

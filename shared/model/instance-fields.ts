@@ -176,7 +176,13 @@ export const FIELD_TRAITS = {
   aliases: { change: "live", secret: false, exported: "files", inGroup: true, rule: whyNoHostPort },
   // A copy of an instance must not take over its ports.
   publish: { change: "live", secret: false, exported: false, inGroup: true, rule: whyNoPublish },
-  host_network: { change: "restarts", secret: false, exported: "report", inGroup: true, rule: whyNoHostNetwork },
+  host_network: {
+    change: "restarts",
+    secret: false,
+    exported: "report",
+    inGroup: true,
+    rule: whyNoHostNetwork,
+  },
   files: { change: "restarts", secret: maskedFiles, exported: "files", inGroup: true, rule: whyNoFiles },
   env: { change: "restarts", secret: maskedEnvironment, exported: "files", inGroup: true },
   // The CLI merges the file into `env`, so no instance has this field.

@@ -9,12 +9,19 @@ const SERVICE_SLOTS = 4;
 export const HOST_SUBNETS_MAX = RANGE_SIZE / SLOT_SIZE - SERVICE_SLOTS;
 
 /** Without the setting `workload_network`, a cluster takes the first of these that its hosts do not use. */
-const CANDIDATES = ["10.208.0.0/12", "10.176.0.0/12", "10.144.0.0/12", "172.16.0.0/12", "100.112.0.0/12"] as const;
+const CANDIDATES = [
+  "10.208.0.0/12",
+  "10.176.0.0/12",
+  "10.144.0.0/12",
+  "172.16.0.0/12",
+  "100.112.0.0/12",
+] as const;
 const PRIVATE_RANGES = ["10.0.0.0/8", "172.16.0.0/12", "100.64.0.0/10"];
 
 export const blockOf = (text: string): Subnet => subnetOf(text) ?? { first: 0, size: 0 };
 
-export const overlap = (a: Subnet, b: Subnet): boolean => a.first < b.first + b.size && b.first < a.first + a.size;
+export const overlap = (a: Subnet, b: Subnet): boolean =>
+  a.first < b.first + b.size && b.first < a.first + a.size;
 
 export function isWorkloadRange(text: string): boolean {
   const range = blockOf(text);

@@ -34,7 +34,8 @@ export function parsePublish(publish: Readonly<Publish> = []): Publication[] {
 }
 
 /** Identifies the port of the hosts, as in `2222/tcp`. */
-export const hostPortOf = ({ port, protocol }: Pick<Publication, "port" | "protocol">): string => `${port}/${protocol}`;
+export const hostPortOf = ({ port, protocol }: Pick<Publication, "port" | "protocol">): string =>
+  `${port}/${protocol}`;
 
 export function whyInvalidPublish(publish: Readonly<Publish>): string | null {
   const all = parsePublish(publish);

@@ -123,14 +123,18 @@ const RULES: Readonly<Record<string, Rule>> = {
       const dropped = [from].flat().filter((one) => one !== "members" && ![to].flat().includes(one));
       return (
         dropped.length > 0 &&
-        requestedLoss("writes", `Clients in ${dropped.join(", ")} can no longer connect to the private ports on ${hosts}.`)
+        requestedLoss(
+          "writes",
+          `Clients in ${dropped.join(", ")} can no longer connect to the private ports on ${hosts}.`,
+        )
       );
     },
   },
   workload_network: {
     matters: (state) => state.instances.values().some(hasOwnNetwork),
     lossOf: ({ to = "auto" }) =>
-      to !== "auto" && requestedLoss("writes", `All containers restart at once, unless their addresses are in ${String(to)}.`),
+      to !== "auto" &&
+      requestedLoss("writes", `All containers restart at once, unless their addresses are in ${String(to)}.`),
   },
   balancer_listen: {
     ...BALANCERS,

@@ -12,7 +12,7 @@ import type { HealthMonitor } from "./balancer-policy-settings.ts";
 import { effectivePolicies } from "./effective-policies.ts";
 import { balancerMonitorOf, balancerOf, standaloneHealthOf } from "./health-check.ts";
 import type { ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
-import { containerPortsOf } from "#shared/model/container-network.ts";
+import { containerPortsOf, hasOwnNetwork } from "#shared/model/container-network.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { healthPathOf } from "#shared/model/health.ts";
 
@@ -37,7 +37,10 @@ export interface AddressRoutes {
 }
 
 /** Returns the backends of a group or an instance, and how load balancers check them. */
-export function routesOfTarget(view: ClusterView, target: AddressTarget | null): Pick<AddressRoutes, "monitor" | "size"> & { readonly routes: Routes } {
+export function routesOfTarget(
+  view: ClusterView,
+  target: AddressTarget | null,
+): Pick<AddressRoutes, "monitor" | "size"> & { readonly routes: Routes } {
   if (target === null) return { monitor: null, size: 0, routes: { backends: [] } };
   if ("instance" in target) return { monitor: null, size: 1, routes: routesTo(view, target.instance) };
   const { group } = target;
@@ -86,6 +89,12 @@ export function getsRequests(view: ClusterView, target: AddressTarget): boolean 
   return isBalancedByRequest(view, target.group) || balancerOf(view.registry, target.group) !== null;
 }
 
+/** Whether a workload must listen at its `$PORT`. A container that declares no port may listen at any others instead. */
+export function hasKnownPort(view: ClusterView, target: AddressTarget): boolean {
+  const isKnown = (one: Instance): boolean => !hasOwnNetwork(one) || containerPortsOf(one).length > 0;
+  return instancesOf(view, target).some(isKnown) || getsRequests(view, target);
+}
+
 /** Returns where a container port is served by those instances that `routes` lead to. */
 function backendsAt(
   { registry, membership }: ClusterView,
@@ -121,7 +130,11 @@ export interface AddressClients {
 export function addressClientsOf(
   registry: ClusterView["registry"],
   self: Member,
-  { users, source, subnet }: { readonly users: readonly Instance[]; readonly source: string; readonly subnet: string | null },
+  {
+    users,
+    source,
+    subnet,
+  }: { readonly users: readonly Instance[]; readonly source: string; readonly subnet: string | null },
 ): AddressClients {
   const clients = new Set([self.addr, source]);
   let admitsAll = false;

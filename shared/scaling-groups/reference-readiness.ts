@@ -1,10 +1,9 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { problemOf } from "#shared/instances/failover.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
-import { containerPortsOf, hasOwnNetwork } from "#shared/model/container-network.ts";
 import { addressTargetOf, type AddressTarget } from "#shared/registry/queries/addresses.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
-import { getsRequests, instancesOf, routesTo } from "./address-balancers.ts";
+import { hasKnownPort, routesTo } from "./address-balancers.ts";
 import { acceptsRequests, backendOf, type Backend } from "./balancer-backends.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { standaloneHealthOf } from "./health-check.ts";
@@ -21,10 +20,7 @@ export function addressReadiness(view: ClusterView, name: string): Readiness {
   const target = addressTargetOf(view.registry, name);
   if (target === null) return { backends: [] };
   const readiness = readinessOf(view, target);
-  // A container that declares no port may listen on any, so it is ready once it runs.
-  const isUndeclared = (one: Instance): boolean => hasOwnNetwork(one) && containerPortsOf(one).length === 0;
-  const hasNoKnownPort = instancesOf(view, target).every(isUndeclared) && !getsRequests(view, target);
-  return "backends" in readiness && hasNoKnownPort ? { backends: [] } : readiness;
+  return "backends" in readiness && !hasKnownPort(view, target) ? { backends: [] } : readiness;
 }
 
 function readinessOf(view: ClusterView, target: AddressTarget): Readiness {

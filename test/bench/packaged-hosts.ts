@@ -18,7 +18,11 @@ export async function currentPackage(): Promise<string> {
 /** Boots hosts with the package, and creates a cluster on `h1`. */
 export async function bootPackagedHosts(
   stack: AsyncDisposableStack,
-  { count, settings = {}, deb: given }: { readonly count: number; readonly settings?: object; readonly deb?: string },
+  {
+    count,
+    settings = {},
+    deb: given,
+  }: { readonly count: number; readonly settings?: object; readonly deb?: string },
 ): Promise<SystemdHosts> {
   const reason = hostsSkipReason();
   if (reason !== null) throw new Error(reason);

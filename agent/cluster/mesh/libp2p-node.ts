@@ -70,7 +70,10 @@ export async function createLibp2pNode(options: {
         ({ transportManager }) =>
         () => {
           const hidden = workloadDeviceAddresses();
-          return transportManager.getAddrs().map(String).filter((one) => !hidden.has(one.split("/")[2] ?? ""));
+          return transportManager
+            .getAddrs()
+            .map(String)
+            .filter((one) => !hidden.has(one.split("/")[2] ?? ""));
         },
     },
     transports: [tcp({ inboundSocketInactivityTimeout: DAY_MS, outboundSocketInactivityTimeout: DAY_MS })],

@@ -28,7 +28,8 @@ const ETHERNET_MTU = 1500;
 const ROUTE_SIZE_MAX = 2 ** 24;
 
 const read = (path: string): Promise<string> => readFile(path, "utf8").catch(() => "");
-const isInstalled = (name: string): boolean => ["/usr/sbin", "/usr/bin", "/sbin"].some((path) => existsSync(`${path}/${name}`));
+const isInstalled = (name: string): boolean =>
+  ["/usr/sbin", "/usr/bin", "/sbin"].some((path) => existsSync(`${path}/${name}`));
 
 export async function readMachineFacts(nic: string | undefined): Promise<MachineFacts> {
   const [mtu, routes, resolvers, listeners] = await Promise.all([
@@ -54,10 +55,17 @@ export async function readMachineFacts(nic: string | undefined): Promise<Machine
 
 /** Reads /proc/net/route, without muster's own routes. */
 function parseRoutes(table: string): Subnet[] {
-  const numberOf = (hex: string): number => Buffer.from(hex.padStart(8, "0"), "hex")[`readUInt32${endianness()}`]();
-  return table.trim().split("\n").slice(1).flatMap((line) => {
-    const [device = "", destination = "", , , , , , mask = ""] = line.split("\t");
-    const size = 2 ** 32 - numberOf(mask);
-    return device === "*" || device.startsWith("muster") || size > ROUTE_SIZE_MAX ? [] : { first: numberOf(destination), size };
-  });
+  const numberOf = (hex: string): number =>
+    Buffer.from(hex.padStart(8, "0"), "hex")[`readUInt32${endianness()}`]();
+  return table
+    .trim()
+    .split("\n")
+    .slice(1)
+    .flatMap((line) => {
+      const [device = "", destination = "", , , , , , mask = ""] = line.split("\t");
+      const size = 2 ** 32 - numberOf(mask);
+      return device === "*" || device.startsWith("muster") || size > ROUTE_SIZE_MAX
+        ? []
+        : { first: numberOf(destination), size };
+    });
 }

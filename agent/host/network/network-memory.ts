@@ -23,7 +23,15 @@ const NetworkMemory = Type.Object({
 });
 export type NetworkMemory = Readonly<Static<typeof NetworkMemory>>;
 
-export const NO_MEMORY: NetworkMemory = { range: null, attachments: {}, proven: [], narrow: [], known: {}, addresses: {}, plan: null };
+export const NO_MEMORY: NetworkMemory = {
+  range: null,
+  attachments: {},
+  proven: [],
+  narrow: [],
+  known: {},
+  addresses: {},
+  plan: null,
+};
 
 export async function readNetworkMemory(file: string): Promise<NetworkMemory> {
   const stored = tryParseJson(await readFile(file, "utf8").catch(() => ""));

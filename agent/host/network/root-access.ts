@@ -17,7 +17,8 @@ export interface RootAccess {
 
 /** Returns the root helper, or else the agent itself if it is root, with a keeper in `directory`. Null if neither is. */
 export function rootAccessOf(privileged: Privileged | null, directory: string): RootAccess | null {
-  if (privileged !== null) return { tag: "", apply: async (to) => (await privileged({ do: "network", to })).output ?? "" };
+  if (privileged !== null)
+    return { tag: "", apply: async (to) => (await privileged({ do: "network", to })).output ?? "" };
   if (process.getuid?.() !== 0) return null;
   const tag = String(100 + (fnv1a52(directory) % 900));
   const start = async (): Promise<void> => {

@@ -75,7 +75,8 @@ export class TunnelMonitor implements AsyncDisposable {
     const probe = async (peer: TunnelPeer): Promise<void> => {
       const [ms, before] = [clock.monotonicMs(), this.#results.get(peer.key)];
       const bytes = await this.measure(peer, tunnel.mtu);
-      if (bytes !== null || before?.hasPassed !== false) this.#results.set(peer.key, { hasPassed: bytes !== null, ms });
+      if (bytes !== null || before?.hasPassed !== false)
+        this.#results.set(peer.key, { hasPassed: bytes !== null, ms });
       if (bytes !== null && !signal.aborted) onPassed(peer.key, bytes < tunnel.mtu);
     };
     for (let at = 0; at < due.length && !signal.aborted; at += PROBES_AT_ONCE)

@@ -41,7 +41,17 @@ import type { RootAccess } from "./root-access.ts";
 import type { TunnelKeys } from "./tunnel-key.ts";
 import { TunnelMonitor } from "./tunnel-monitor.ts";
 
-const TOPICS: readonly Topic[] = ["cluster", "members", "nodes", "configVersions", "instances", "addresses", "policies", SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC];
+const TOPICS: readonly Topic[] = [
+  "cluster",
+  "members",
+  "nodes",
+  "configVersions",
+  "instances",
+  "addresses",
+  "policies",
+  SCALING_GROUPS_TOPIC,
+  GROUP_NODES_TOPIC,
+];
 const UPDATE_EVERY_MS = 200;
 /** How long workloads wait for the rules when the agent starts, and a container for its own. */
 const WAIT_MS_MAX = { start: 10_000, container: 60_000 };
@@ -62,8 +72,10 @@ interface Deps {
   readonly log: Log;
 }
 
-export interface NetworkOptions
-  extends Pick<NetworkFacts, "networks" | "hasDirectDatabases" | "discoveryPorts" | "hasPrivateProxyPorts"> {
+export interface NetworkOptions extends Pick<
+  NetworkFacts,
+  "networks" | "hasDirectDatabases" | "discoveryPorts" | "hasPrivateProxyPorts"
+> {
   /** The setting `workload_network`, unless that is `auto`. */
   readonly range: string | null;
   /** The TCP ports of the API and the mesh. */
@@ -114,10 +126,17 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
       this.#nextRun = Promise.withResolvers();
       return this.#run(signal).finally(resolve);
     };
-    const retrying = (text: string) => ({ retryMs: RETRY_MS, onError: (err: unknown) => log.warn({ err }, text) });
+    const retrying = (text: string) => ({
+      retryMs: RETRY_MS,
+      onError: (err: unknown) => log.warn({ err }, text),
+    });
     this.#loop = this.#stack.use(new Loop(deps, run, retrying("failed to plan the workloads' network")));
     this.#registration = this.#stack.use(
-      new Loop(deps, (signal) => this.#register(signal), retrying("failed to record this host's subnet and key")),
+      new Loop(
+        deps,
+        (signal) => this.#register(signal),
+        retrying("failed to record this host's subnet and key"),
+      ),
     );
     this.#changes = this.#stack.use(new Debouncer(deps, () => this.refresh(), { everyMs: UPDATE_EVERY_MS }));
   }
@@ -133,7 +152,10 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const blocked = plan?.tunnel?.peers.filter(({ key }) => this.#monitor.isBlocked(key)) ?? [];
     const owners = blocked.length === 0 ? null : this.#ownersOfKeys();
     const hasTraffic = state.members.size > 1 && (hasDatabases(state) || state.instances.size > 0);
-    const [failure, missing] = [this.#failure?.why ?? this.#whyOverlapping() ?? this.#whyUnpublished(), hasTraffic ? this.#whyNoTunnel() : null];
+    const [failure, missing] = [
+      this.#failure?.why ?? this.#whyOverlapping() ?? this.#whyUnpublished(),
+      hasTraffic ? this.#whyNoTunnel() : null,
+    ];
     return [
       ...(failure === null ? [] : [{ kind: "firewall_failed", of: "", why: failure } as const]),
       ...(missing === null ? [] : [{ kind: "tunnel_missing", of: "", why: missing } as const]),
@@ -165,15 +187,21 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     this.#loop.wake();
   }
 
-  async attach(instance: Instance, assigned: Parameters<InstanceNetwork["attach"]>[1]): Promise<ContainerNetwork> {
+  async attach(
+    instance: Instance,
+    assigned: Parameters<InstanceNetwork["attach"]>[1],
+  ): Promise<ContainerNetwork> {
     const [{ registry, root }, { uuid, uses = [] }, subnet] = [this.#deps, instance, this.subnet];
     if (root === null) throw new Error("a container's own network needs the root helper");
     if (subnet === null) throw new HostDelay("this host has no subnet yet");
     if (familyOf(this.#member?.addr ?? "") === "ipv6")
-      throw new Error("a container's own network is IPv4, but this host's cluster address is not; set host_network");
+      throw new Error(
+        "a container's own network is IPv4, but this host's cluster address is not; set host_network",
+      );
     const ports = forwardedPortsOf(instance, assigned);
     for (const { port, isPrivate } of ports)
-      if (!isPrivate && (await portBindError(port)) === "EADDRINUSE") throw new Error(`port ${port} of this host is in use`);
+      if (!isPrivate && (await portBindError(port)) === "EADDRINUSE")
+        throw new Error(`port ${port} of this host is in use`);
     const attachments = withAttachment(this.#memory.attachments, subnet, { uuid, ports, uses });
     const { address = "", services = {} } = attachments[uuid] ?? {};
     this.#memory = { ...this.#memory, attachments };
@@ -181,9 +209,13 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     if (this.#failure !== null) throw new Error(this.#failure.why);
     if (this.#applied?.containers.some((one) => one.address === address) !== true)
       throw new HostDelay("waiting for the rules of the container's network");
-    const names = Object.entries(services).map(([used, to]) => hostNamesOf(registry.state, used).map((name) => ({ name, address: to })));
+    const names = Object.entries(services).map(([used, to]) =>
+      hostNamesOf(registry.state, used).map((name) => ({ name, address: to })),
+    );
     // No alias hides a workload's own name.
-    const unique = new Map([...names.flat(), ...names.flatMap((all) => all.slice(0, 1))].map((one) => [one.name, one]));
+    const unique = new Map(
+      [...names.flat(), ...names.flatMap((all) => all.slice(0, 1))].map((one) => [one.name, one]),
+    );
     return { address, subnet, tag: root.tag, port: ports[0]?.to ?? 0, names: [...unique.values()] };
   }
 
@@ -191,7 +223,9 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const { [instance.uuid]: former, ...attachments } = this.#memory.attachments;
     if (former !== undefined) this.#memory = { ...this.#memory, attachments };
     const allowed = this.#applied?.programs.find(({ uuid }) => uuid === instance.uuid)?.ports ?? [];
-    const lacksRule = namedPortsOf(this.#deps.registry.state, instance).some((port) => !allowed.includes(port));
+    const lacksRule = namedPortsOf(this.#deps.registry.state, instance).some(
+      (port) => !allowed.includes(port),
+    );
     if (this.#applied && (lacksRule || former !== undefined)) await this.#settle();
   }
 
@@ -238,9 +272,15 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     if (!isIdle && (member ?? this.#memory.plan)) await this.#readMachine();
     if (this.#isCurrent && !isIdle) this.#registration.start().wake();
     const before = this.#memory.plan;
-    if (isIdle || root === null || this.#machine?.hasFirewall === false) this.#memory = { ...this.#memory, plan: null };
+    if (isIdle || root === null || this.#machine?.hasFirewall === false)
+      this.#memory = { ...this.#memory, plan: null };
     else if (member !== undefined) this.#plan(member);
-    if (this.#memory.plan !== null || before !== null || (this.#applied === undefined && root?.tag === "") || this.#failure !== null)
+    if (
+      this.#memory.plan !== null ||
+      before !== null ||
+      (this.#applied === undefined && root?.tag === "") ||
+      this.#failure !== null
+    )
       await Promise.all([this.#apply(before, signal), this.#store()]);
     if (this.#wasMember && !this.#isCurrent) return CATCH_UP_POLL_MS;
     return this.#failure === null ? MACHINE_EVERY_MS : RETRY_MS;
@@ -249,8 +289,11 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   /** Reads the machine's facts again if they are old, or were read for another address or other published ports. */
   async #readMachine(): Promise<void> {
     const [{ registry, clock }, nic] = [this.#deps, this.#nic()];
-    const subject = [nic, ...publishersOf(registry.state).map(({ publication }) => publication.port)].join(" ");
-    if (this.#machine?.subject === subject && clock.monotonicMs() - this.#machine.atMs < MACHINE_EVERY_MS) return;
+    const subject = [nic, ...publishersOf(registry.state).map(({ publication }) => publication.port)].join(
+      " ",
+    );
+    if (this.#machine?.subject === subject && clock.monotonicMs() - this.#machine.atMs < MACHINE_EVERY_MS)
+      return;
     this.#machine = { ...(await readMachineFacts(nic)), subject, atMs: clock.monotonicMs() };
   }
 
@@ -259,12 +302,23 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const [{ agentPorts, tunnelPort: port }, machine, subnet] = [this.#options, this.#machine, this.subnet];
     if (machine === null || subnet === null) return;
     const reports = this.#instances?.reports().instances ?? [];
-    const ownPorts = new Map(reports.flatMap(({ uuid, port }) => (port === undefined ? [] : [[uuid, port] as const])));
-    const here = new Set([...reports, ...instancesOn(registry.state, self.peer).instances].map(({ uuid }) => uuid));
-    const attachments = Object.entries(this.#memory.attachments).filter(([uuid]) => here.has(uuid) || !this.#isCurrent);
+    const ownPorts = new Map(
+      reports.flatMap(({ uuid, port }) => (port === undefined ? [] : [[uuid, port] as const])),
+    );
+    const here = new Set(
+      [...reports, ...instancesOn(registry.state, self.peer).instances].map(({ uuid }) => uuid),
+    );
+    const attachments = Object.entries(this.#memory.attachments).filter(
+      ([uuid]) => here.has(uuid) || !this.#isCurrent,
+    );
     const keys = this.#ownersOfKeys();
     const proven = this.#memory.proven.filter((key) => keys.has(key) || !this.#isCurrent);
-    const memory = { ...this.#memory, range: this.#range(), attachments: Object.fromEntries(attachments), proven };
+    const memory = {
+      ...this.#memory,
+      range: this.#range(),
+      attachments: Object.fromEntries(attachments),
+      proven,
+    };
     const used = new Set(ownPorts.values());
     const planned = planNetwork(
       { registry: registry.state, membership },
@@ -282,14 +336,18 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
       },
     );
     // Until the registry is current, the stored plan knows more, except about containers that have started since.
-    const isKept = !this.#isCurrent && memory.plan !== null && isDeepStrictEqual(memory.attachments, this.#stored.attachments);
+    const isKept =
+      !this.#isCurrent &&
+      memory.plan !== null &&
+      isDeepStrictEqual(memory.attachments, this.#stored.attachments);
     this.#memory = isKept ? memory : { ...memory, ...planned };
   }
 
   async #apply(before: NetworkPlan | null, signal: AbortSignal): Promise<void> {
     const [{ root, keys, clock, log }, { plan }, failure] = [this.#deps, this.#memory, this.#failure];
     if (root === null || isDeepStrictEqual(plan, this.#applied)) return;
-    if (failure && isDeepStrictEqual(plan, failure.plan) && clock.monotonicMs() - failure.atMs < RETRY_MS) return;
+    if (failure && isDeepStrictEqual(plan, failure.plan) && clock.monotonicMs() - failure.atMs < RETRY_MS)
+      return;
     try {
       const ended = plan && endedFlowsOf(before, plan, (address) => this.#isOnLostHost(address));
       const to = plan && ended && { plan, ended, privateKey: keys.privateKey };
@@ -313,8 +371,13 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
 
   async #register(signal: AbortSignal): Promise<void> {
     const [{ registry }, member] = [this.#deps, this.#member];
-    const own = { range: this.#range(), isConfigured: this.#options.range !== null, tunnel: this.#endpoint() };
-    const command = member && this.#machine && registrationOf(member, { ...own, level: registry.state.level });
+    const own = {
+      range: this.#range(),
+      isConfigured: this.#options.range !== null,
+      tunnel: this.#endpoint(),
+    };
+    const command =
+      member && this.#machine && registrationOf(member, { ...own, level: registry.state.level });
     if (!command) return;
     const { result } = await registry.submit(command, { by: "agent", signal });
     if (!result.ok) throw AppError.of(result.refusal);
@@ -324,7 +387,11 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const { proven, narrow } = this.#memory;
     if (proven.includes(key) && narrow.includes(key) === isNarrow) return;
     const others = narrow.filter((one) => one !== key);
-    this.#memory = { ...this.#memory, proven: [...new Set(proven).add(key)], narrow: isNarrow ? [...others, key] : others };
+    this.#memory = {
+      ...this.#memory,
+      proven: [...new Set(proven).add(key)],
+      narrow: isNarrow ? [...others, key] : others,
+    };
     this.#changes.schedule();
   }
 
@@ -332,8 +399,13 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const { registry, membership } = this.#deps;
     const known = this.#options.range ?? clusterRangeOf(registry.state) ?? this.#memory.range;
     if (known !== null) return known;
-    const hosts = [...registry.state.members.keys()].flatMap((peer) => membership.view(peer).report?.facts.static.addresses ?? []);
-    return chooseRange([...(this.#machine?.routes ?? []), ...hosts.map(({ address }) => blockOf(`${address}/32`))]);
+    const hosts = [...registry.state.members.keys()].flatMap(
+      (peer) => membership.view(peer).report?.facts.static.addresses ?? [],
+    );
+    return chooseRange([
+      ...(this.#machine?.routes ?? []),
+      ...hosts.map(({ address }) => blockOf(`${address}/32`)),
+    ]);
   }
 
   #nic(): string | undefined {
@@ -358,24 +430,33 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     // A wider route, such as a VPN's to all of 10.0.0.0/8, may leave the range free.
     const routes = this.#machine?.routes.filter(({ size }) => size <= 2 ** 16) ?? [];
     const used = blocks.find((block) => routes.some((route) => overlap(route, blockOf(block))));
-    return used === undefined ? null : `its own routes overlap ${used}; choose another range with the setting workload_network`;
+    return used === undefined
+      ? null
+      : `its own routes overlap ${used}; choose another range with the setting workload_network`;
   }
 
   #whyUnpublished(): string | null {
     const taken = publishersOf(this.#deps.registry.state).find(
-      ({ publication: { protocol, port } }) => protocol === "tcp" && this.#machine?.listeningPorts.includes(port),
+      ({ publication: { protocol, port } }) =>
+        protocol === "tcp" && this.#machine?.listeningPorts.includes(port),
     );
-    return taken === undefined ? null : `another program listens at port ${taken.publication.port}, which ${taken.name} publishes`;
+    return taken === undefined
+      ? null
+      : `another program listens at port ${taken.publication.port}, which ${taken.name} publishes`;
   }
 
   #ownersOfKeys(): ReadonlyMap<string, MemberId> {
     const members = [...this.#deps.registry.state.members.values()];
-    return new Map(members.flatMap(({ peer, network }) => (network?.tunnel ? [[network.tunnel.key, peer] as const] : [])));
+    return new Map(
+      members.flatMap(({ peer, network }) => (network?.tunnel ? [[network.tunnel.key, peer] as const] : [])),
+    );
   }
 
   #isOnLostHost(address: string): boolean {
     const { registry, membership } = this.#deps;
-    const host = registry.state.members.values().find(({ network }) => network && isIn(network.subnet, address));
+    const host = registry.state.members
+      .values()
+      .find(({ network }) => network && isIn(network.subnet, address));
     return host !== undefined && !membership.isAlive(host.peer);
   }
 }

@@ -58,7 +58,9 @@ export function privilegedClient(socket: string): Privileged {
  * Picks a root helper request's queue. Signals fence workloads and starts race a lease, so each has its own. Instances
  * also have one, so that databases do not wait behind hundreds of them.
  */
-function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" | "instances" | "network" | "others" {
+function queueOf(
+  request: PrivilegedRequest,
+): "signals" | "starts" | "storage" | "instances" | "network" | "others" {
   if (request.do === "signal" || request.do === "service") return "signals";
   if (request.do === "start" || request.do === "tap" || request.do === "fence") return "starts";
   if (request.do === "lvm" || request.do === "volume" || request.do === "weigh") return "storage";

@@ -25,7 +25,10 @@ export interface Keeper {
 }
 
 /** Returns the files that keeper.sh reads. Throws if a value is invalid. */
-export function networkFilesOf({ plan, privateKey, ended }: HostNetwork, tag: string): Record<string, string> {
+export function networkFilesOf(
+  { plan, privateKey, ended }: HostNetwork,
+  tag: string,
+): Record<string, string> {
   const [names, { tunnel }] = [namesOf(tag), plan];
   const variables = {
     table: names.table,
@@ -57,7 +60,10 @@ export function networkFilesOf({ plan, privateKey, ended }: HostNetwork, tag: st
  * Hands a plan to keeper.sh, and waits until it is in force. Null makes it remove everything and exit. Resolves with
  * the tunnel's implementation, if there is one.
  */
-export async function applyNetwork(to: HostNetwork | null, { directory, tag, start }: Keeper): Promise<string> {
+export async function applyNetwork(
+  to: HostNetwork | null,
+  { directory, tag, start }: Keeper,
+): Promise<string> {
   if (to === null && !existsSync(join(directory, "applied"))) return "";
   const id = randomUUID();
   const [draft, result] = [join(directory, `draft-${id}`), join(directory, `result-${id}`)];
@@ -69,7 +75,9 @@ export async function applyNetwork(to: HostNetwork | null, { directory, tag, sta
   await rm(join(directory, "next"), { recursive: true, force: true });
   await rename(draft, join(directory, "next"));
   // Opening the pipe fails if no keeper reads it. A new one looks for a plan by itself.
-  await writeFile(join(directory, "wake"), "plan\n", { flag: constants.O_WRONLY | constants.O_NONBLOCK }).catch(start);
+  await writeFile(join(directory, "wake"), "plan\n", {
+    flag: constants.O_WRONLY | constants.O_NONBLOCK,
+  }).catch(start);
   const deadlineMs = performance.now() + RESULT_MS_MAX;
   while (!existsSync(result)) {
     if (performance.now() > deadlineMs) throw new Error("the service muster-network does not respond");

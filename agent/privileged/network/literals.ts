@@ -16,14 +16,16 @@ export const isIpv6 = (text: string): boolean => text.includes(":");
 
 /** An address, with or without a prefix length. */
 export function network(text: string): string {
-  const [, first, bits = "0"] = (typeof text === "string" && /^([^/]+)(?:\/(0|[1-9]\d{0,2}))?$/.exec(text)) || [];
+  const [, first, bits = "0"] =
+    (typeof text === "string" && /^([^/]+)(?:\/(0|[1-9]\d{0,2}))?$/.exec(text)) || [];
   const family = familyOf(first);
   return checked(family !== 0 && Number(bits) <= (family === 4 ? 32 : 128), "network", text);
 }
 
 /** A block of the workloads' range. Nothing else may be routed to containers. */
 export function block(text: string): string {
-  const isPrivate = /^(?:10\.|172\.(?:1[6-9]|2\d|3[01])\.|100\.(?:6[4-9]|[7-9]\d|1[01]\d|12[0-7])\.).*\.0\/(?:1[89]|2[0-2])$/;
+  const isPrivate =
+    /^(?:10\.|172\.(?:1[6-9]|2\d|3[01])\.|100\.(?:6[4-9]|[7-9]\d|1[01]\d|12[0-7])\.).*\.0\/(?:1[89]|2[0-2])$/;
   return checked(isPrivate.test(network(text)), "subnet", text);
 }
 

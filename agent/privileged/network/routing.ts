@@ -26,7 +26,11 @@ export function wireguardConfigOf({ port, peers }: Tunnel, privateKey: string): 
       `PersistentKeepalive = ${KEEPALIVE_S}`,
     ];
   });
-  const own = ["[Interface]", `PrivateKey = ${text.key(privateKey)}`, `ListenPort = ${text.port(port, 1024)}`];
+  const own = [
+    "[Interface]",
+    `PrivateKey = ${text.key(privateKey)}`,
+    `ListenPort = ${text.port(port, 1024)}`,
+  ];
   return `${[own, ...sections].flat().join("\n")}\n`;
 }
 
@@ -63,7 +67,11 @@ function tunnelRoutesOf({ address, subnet }: NetworkPlan, tunnel: Tunnel, device
     );
   const rules = [
     `priority ${PRIORITIES.after} nop`,
-    ...byPort(PRIORITIES.agent, tunnel.agentPorts.map((one) => text.port(one)), `goto ${PRIORITIES.after}`),
+    ...byPort(
+      PRIORITIES.agent,
+      tunnel.agentPorts.map((one) => text.port(one)),
+      `goto ${PRIORITIES.after}`,
+    ),
     ...byPort(PRIORITIES.tunnel, tunnel.ports.map(text.range), `table ${table}`),
     `priority ${PRIORITIES.tunnel} fwmark ${MARKS.tunnel}/${MARKS.tunnel} table ${table}`,
   ];

@@ -22,12 +22,19 @@ export function rulesetOf(plan: NetworkPlan, names: NetworkNames): string {
     ...entranceChains(plan),
     ...programChains(),
   };
-  return tableOf(`inet ${names.table}`, setsOf(plan), chains) + tableOf(`ip ${names.table}`, [], reflectingChains(plan, names));
+  return (
+    tableOf(`inet ${names.table}`, setsOf(plan), chains) +
+    tableOf(`ip ${names.table}`, [], reflectingChains(plan, names))
+  );
 }
 
 function tableOf(name: string, sets: readonly string[], chains: Chains): string {
-  const rules = Object.entries(chains).map(([chain, lines]) => `chain ${chain} {\n\t${lines.join("\n\t")}\n}`);
-  return [`add table ${name}`, `delete table ${name}`, `table ${name} {`, ...sets, ...rules, "}\n"].join("\n");
+  const rules = Object.entries(chains).map(
+    ([chain, lines]) => `chain ${chain} {\n\t${lines.join("\n\t")}\n}`,
+  );
+  return [`add table ${name}`, `delete table ${name}`, `table ${name} {`, ...sets, ...rules, "}\n"].join(
+    "\n",
+  );
 }
 
 /** Whether the host passes packets to containers, its own or other hosts'. */
@@ -43,7 +50,11 @@ function setsOf(plan: NetworkPlan): readonly string[] {
   const ranges = (name: string, type: string, elements: readonly string[]): string =>
     set(name, type, elements, " flags interval; auto-merge;");
   const byFamily = (name: string, networks: readonly string[]): string[] => [
-    ranges(`${name}4`, "ipv4_addr", networks.map(text.network).filter((one) => !text.isIpv6(one))),
+    ranges(
+      `${name}4`,
+      "ipv4_addr",
+      networks.map(text.network).filter((one) => !text.isIpv6(one)),
+    ),
     ranges(`${name}6`, "ipv6_addr", networks.filter(text.isIpv6)),
   ];
   const perContainer = (elementsOf: (one: (typeof containers)[number], own: string) => readonly string[]) =>
@@ -67,22 +78,47 @@ function setsOf(plan: NetworkPlan): readonly string[] {
       ...plan.publicPorts.map((port) => `tcp . ${text.port(port)}`),
       ...open.map(({ protocol, port }) => `${text.protocol(protocol)} . ${text.port(port)}`),
     ]),
-    set("fixed_ports", "ipv4_addr . inet_service", plan.fixedPorts.map(({ address, port }) => `${text.ipv4(address)} . ${text.port(port)}`)),
-    set("uses", "ipv4_addr . ipv4_addr", perContainer(({ services }, from) => services.map((to) => `${from} . ${text.ipv4(to)}`))),
-    set("host_ports", "ipv4_addr . inet_service", perContainer(({ hostPorts }, from) => hostPorts.map((to) => `${from} . ${text.port(to)}`))),
-    set("callers", "ipv4_addr . ipv4_addr", perContainer(({ callers }, to) => callers.map((from) => `${text.block(from)} . ${to}`)), " flags interval;"),
-    set("hairpin", "ipv4_addr . ipv4_addr", perContainer((_, one) => [`${one} . ${one}`])),
+    set(
+      "fixed_ports",
+      "ipv4_addr . inet_service",
+      plan.fixedPorts.map(({ address, port }) => `${text.ipv4(address)} . ${text.port(port)}`),
+    ),
+    set(
+      "uses",
+      "ipv4_addr . ipv4_addr",
+      perContainer(({ services }, from) => services.map((to) => `${from} . ${text.ipv4(to)}`)),
+    ),
+    set(
+      "host_ports",
+      "ipv4_addr . inet_service",
+      perContainer(({ hostPorts }, from) => hostPorts.map((to) => `${from} . ${text.port(to)}`)),
+    ),
+    set(
+      "callers",
+      "ipv4_addr . ipv4_addr",
+      perContainer(({ callers }, to) => callers.map((from) => `${text.block(from)} . ${to}`)),
+      " flags interval;",
+    ),
+    set(
+      "hairpin",
+      "ipv4_addr . ipv4_addr",
+      perContainer((_, one) => [`${one} . ${one}`]),
+    ),
     set(
       "published_backends",
       "ipv4_addr . inet_proto . inet_service",
       published.flatMap(({ protocol, to, backends }) =>
-        backends.filter((one) => own.has(one)).map((one) => `${one} . ${text.protocol(protocol)} . ${text.port(to)}`),
+        backends
+          .filter((one) => own.has(one))
+          .map((one) => `${one} . ${text.protocol(protocol)} . ${text.port(to)}`),
       ),
     ),
     set(
       "program_ports",
       "uid . inet_service",
-      plan.programs.flatMap(({ uuid, ports }) => ports.map((port) => `${userOf(`instance-${uuid}`)} . ${text.port(port)}`)),
+      plan.programs.flatMap(({ uuid, ports }) =>
+        ports.map((port) => `${userOf(`instance-${uuid}`)} . ${text.port(port)}`),
+      ),
     ),
     set("private_forwards", "inet_service : ipv4_addr . inet_service", forwarded(true)),
     set("public_forwards", "inet_service : ipv4_addr . inet_service", forwarded(false)),
@@ -167,7 +203,10 @@ function balancing(match: string, backends: readonly string[], port?: number): r
 }
 
 /** Returns the rule that picks a chain by a key, or none if there is no chain. */
-function dispatching(key: string, chains: readonly (readonly [value: string, chain: string])[]): readonly string[] {
+function dispatching(
+  key: string,
+  chains: readonly (readonly [value: string, chain: string])[],
+): readonly string[] {
   const verdicts = chains.map(([value, chain]) => `${value} : jump ${chain}`);
   return chains.length === 0 ? [] : [`${key} vmap { ${verdicts.join(", ")} }`];
 }
@@ -176,9 +215,15 @@ function serviceChains({ services, subnet, resolver }: NetworkPlan, names: Netwo
   const [containers, gateway] = [`"${names.container}*"`, text.gatewayOf(subnet)];
   const chainOf = (address: string): string => `service_${text.ipv4(address).replaceAll(".", "_")}`;
   const perService = services.map(({ address, proxy, backends }) => {
-    const ports = proxy?.ports ? `tcp dport { ${proxy.ports.map((one) => text.port(one)).join(", ")} }` : "meta l4proto tcp";
+    const ports = proxy?.ports
+      ? `tcp dport { ${proxy.ports.map((one) => text.port(one)).join(", ")} }`
+      : "meta l4proto tcp";
     const proxied = proxy ? [`${ports} dnat ip to ${text.ipv4(proxy.address)}:${text.port(proxy.port)}`] : [];
-    const rules = [...proxied, ...balancing("meta nfproto ipv4", backends), `ip protocol icmp dnat ip to ${gateway}`];
+    const rules = [
+      ...proxied,
+      ...balancing("meta nfproto ipv4", backends),
+      `ip protocol icmp dnat ip to ${gateway}`,
+    ];
     return [chainOf(address), rules] as const;
   });
   const toResolver = resolver === null ? [] : [text.ipv4(resolver)];
@@ -209,16 +254,24 @@ function serviceChains({ services, subnet, resolver }: NetworkPlan, names: Netwo
   };
 }
 
-const keyOf = ({ protocol, port }: NetworkPlan["published"][number]): string => `${text.protocol(protocol)} . ${text.port(port)}`;
+const keyOf = ({ protocol, port }: NetworkPlan["published"][number]): string =>
+  `${text.protocol(protocol)} . ${text.port(port)}`;
 
 /** Containers' ports are IPv4, so an IPv6 cluster address has none. */
-const atClusterAddress = ({ address }: NetworkPlan): string[] => (text.isIpv6(text.address(address)) ? [] : [`ip daddr ${address}`]);
+const atClusterAddress = ({ address }: NetworkPlan): string[] =>
+  text.isIpv6(text.address(address)) ? [] : [`ip daddr ${address}`];
 
 /** Translates the ports of the host that lead to containers, for all clients but those of `reflectingChains`. */
 function entranceChains(plan: NetworkPlan): Chains {
-  const chainOf = (one: NetworkPlan["published"][number]): string => `published_${keyOf(one).replace(" . ", "_")}`;
-  const perPort = plan.published.map((one) => [chainOf(one), balancing(`meta l4proto ${one.protocol}`, one.backends, one.to)] as const);
-  const ports = (isLoopback: boolean) => plan.published.filter((one) => one.isLoopback === isLoopback).map((one) => [keyOf(one), chainOf(one)] as const);
+  const chainOf = (one: NetworkPlan["published"][number]): string =>
+    `published_${keyOf(one).replace(" . ", "_")}`;
+  const perPort = plan.published.map(
+    (one) => [chainOf(one), balancing(`meta l4proto ${one.protocol}`, one.backends, one.to)] as const,
+  );
+  const ports = (isLoopback: boolean) =>
+    plan.published
+      .filter((one) => one.isLoopback === isLoopback)
+      .map((one) => [keyOf(one), chainOf(one)] as const);
   return {
     ...Object.fromEntries(perPort),
     ports: [
@@ -226,7 +279,10 @@ function entranceChains(plan: NetworkPlan): Chains {
       "meta nfproto ipv4 dnat ip to tcp dport map @public_forwards",
       ...dispatching("meta nfproto ipv4 meta l4proto . th dport", ports(false)),
     ],
-    entering: ["type nat hook prerouting priority dstnat - 9", `iifname ${OURS} fib daddr type local jump ports`],
+    entering: [
+      "type nat hook prerouting priority dstnat - 9",
+      `iifname ${OURS} fib daddr type local jump ports`,
+    ],
     local: [
       "type nat hook output priority -110",
       ...dispatching("ip daddr 127.0.0.0/8 meta l4proto . th dport", ports(true)),
@@ -243,7 +299,9 @@ function entranceChains(plan: NetworkPlan): Chains {
 function reflectingChains(plan: NetworkPlan, { reflector }: NetworkNames): Chains {
   if (!isForwarding(plan)) return {};
   const forwarded = (isPrivate: boolean): string[] =>
-    plan.containers.flatMap(({ ports }) => ports.filter((one) => one.isPrivate === isPrivate)).map(({ port }) => `tcp . ${text.port(port)}`);
+    plan.containers
+      .flatMap(({ ports }) => ports.filter((one) => one.isPrivate === isPrivate))
+      .map(({ port }) => `tcp . ${text.port(port)}`);
   const served = plan.published.filter(({ isLoopback, backends }) => !isLoopback && backends.length > 0);
   const reflecting = (match: string, ports: readonly string[]): string[] =>
     ports.length === 0 ? [] : [`${match} meta l4proto . th dport { ${ports.join(", ")} } goto reflect`];
@@ -257,7 +315,10 @@ function reflectingChains(plan: NetworkPlan, { reflector }: NetworkNames): Chain
       ...reflecting("fib daddr type local", [...forwarded(false), ...served.map(keyOf)]),
     ],
     // A program of the host keeps a port on which it listens.
-    reflect: ["socket wildcard <= 1 accept", `dup to ${text.gatewayOf(plan.subnet)} device "${reflector.out}" drop`],
+    reflect: [
+      "socket wildcard <= 1 accept",
+      `dup to ${text.gatewayOf(plan.subnet)} device "${reflector.out}" drop`,
+    ],
   };
 }
 
@@ -269,10 +330,7 @@ export const PROGRAM_GUARD = `${FROM_PROGRAM} meta mark & ${MARKS.checked} == 0 
 
 function programChains(): Chains {
   return {
-    output: [
-      "type filter hook output priority -120",
-      `${FROM_PROGRAM} ${CHECKED} goto from_program`,
-    ],
+    output: ["type filter hook output priority -120", `${FROM_PROGRAM} ${CHECKED} goto from_program`],
     from_program: [
       `${DNS} ip daddr != @overlay accept`,
       "ip daddr 169.254.0.0/16 counter drop",

@@ -24,7 +24,10 @@ export async function setNetwork({ to }: NetworkRequest): Promise<PrivilegedResp
   const output = await applyNetwork(to, { directory: DIRECTORY, tag: "", start });
   if (existsSync(FORMER_FIREWALL)) {
     await run("systemctl", ["stop", "muster-firewall.servic[e]"]);
-    await run("systemd-run", toolArguments(["nft", "add table inet muster_ports; delete table inet muster_ports"], "network"));
+    await run(
+      "systemd-run",
+      toolArguments(["nft", "add table inet muster_ports; delete table inet muster_ports"], "network"),
+    );
     await rm(FORMER_FIREWALL, { recursive: true });
   }
   return { output };

@@ -116,7 +116,11 @@ export class MeshDiagnostics implements Diagnostics {
         ({ knocks: probes }) => ({ responds: true, back: probes }),
         () => ({ responds: false, back: null }),
       );
-      const [tunnel = null, ...there] = await Promise.all([this.#deps.network?.probe(member.peer), this.#probePorts(member), this.#probeWatchdog(member.peer)]);
+      const [tunnel = null, ...there] = await Promise.all([
+        this.#deps.network?.probe(member.peer),
+        this.#probePorts(member),
+        this.#probeWatchdog(member.peer),
+      ]);
       const { rttMs } = membership.view(member.peer);
       return { host: member.name, address: member.addr, rttMs, tunnel, there: there.flat(), ...(await back) };
     });

@@ -21,7 +21,8 @@ export type Attachment = Static<typeof Attachment>;
 export const Attachments = Type.Record(Type.String(), Attachment);
 export type Attachments = Readonly<Static<typeof Attachments>>;
 
-export const isIn = (block: string, address: string): boolean => offsetInSubnet(blockOf(block), address) !== null;
+export const isIn = (block: string, address: string): boolean =>
+  offsetInSubnet(blockOf(block), address) !== null;
 
 /** Returns the host's ports that lead to a container. The first leads to its `PORT`. */
 export function forwardedPortsOf(
@@ -43,7 +44,11 @@ export function forwardedPortsOf(
 export function withAttachment(
   before: Attachments,
   subnet: string,
-  { uuid, ports, uses }: Pick<Attachment, "ports"> & { readonly uuid: string; readonly uses: readonly string[] },
+  {
+    uuid,
+    ports,
+    uses,
+  }: Pick<Attachment, "ports"> & { readonly uuid: string; readonly uses: readonly string[] },
 ): Attachments {
   const claimed = new Set(ports.map(({ port }) => port));
   const others = Object.entries(before)
@@ -58,7 +63,11 @@ export function withAttachment(
   for (const name of uses)
     if (!services.has(name)) services.set(name, allocate(serviceBlockOf(subnet), name, services.values()));
   const own = {
-    address: allocate(subnet, uuid, others.map(([, { address }]) => address)),
+    address: allocate(
+      subnet,
+      uuid,
+      others.map(([, { address }]) => address),
+    ),
     ports,
     services: Object.fromEntries([...services].filter(([name]) => uses.includes(name))),
   };

@@ -2,7 +2,13 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { isBridgedGuest } from "#shared/instances/nics.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { canonicalAddress, familyOf, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
-import type { EndedFlows, NetworkPlan, PlannedContainer, PlannedPublication, Tunnel } from "#shared/model/network-plan.ts";
+import type {
+  EndedFlows,
+  NetworkPlan,
+  PlannedContainer,
+  PlannedPublication,
+  Tunnel,
+} from "#shared/model/network-plan.ts";
 import { rangeOf, serviceBlockOf, subnetFor } from "#shared/model/network-range.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
@@ -62,19 +68,31 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
   const [{ registry }, { self, subnet }] = [view, facts];
   const members = membersByUid(registry);
   const linkFacts = { level: registry.level, hasTunnel: facts.tunnel !== null, proven: facts.proven };
-  const links = new Map(members.filter((one) => one !== self).map((one) => [one, linkOf(self, one, linkFacts)]));
+  const links = new Map(
+    members.filter((one) => one !== self).map((one) => [one, linkOf(self, one, linkFacts)]),
+  );
   const addresses = Object.fromEntries(members.map((one) => [one.peer, addressesOf(view, one, facts)]));
   // Agents with loopback addresses share one machine, and its routes.
-  const reached = members.filter((one) => one === self || links.get(one) === "tunnel" || isLoopback(one.addr));
+  const reached = members.filter(
+    (one) => one === self || links.get(one) === "tunnel" || isLoopback(one.addr),
+  );
   const peers = new Set(reached.map(({ peer }) => peer));
   const reach: Reach = { reaches: (peer) => peers.has(peer), known: facts.known, found: {} };
   const attached = Object.entries(facts.attachments).filter(([, { address }]) => isIn(subnet, address));
   const names = new Map(attached.flatMap(([, { services }]) => Object.entries(services)));
   const listeners = { balancer: self.addr, proxy: facts.proxyAddress };
-  const isFree = ({ protocol, port }: PlannedPublication): boolean => protocol === "udp" || !facts.listeningPorts.includes(port);
-  const [published, publicPorts] = [publicationsOf(view, subnet, reach).filter(isFree), publicPortsOf(registry)];
+  const isFree = ({ protocol, port }: PlannedPublication): boolean =>
+    protocol === "udp" || !facts.listeningPorts.includes(port);
+  const [published, publicPorts] = [
+    publicationsOf(view, subnet, reach).filter(isFree),
+    publicPortsOf(registry),
+  ];
   const fixed = fixedPortsOf(registry);
-  const open = [...publicPorts, ...fixed.flatMap(({ peer, port }) => (peer === self.peer ? port : [])), ...published.flatMap(({ protocol, port }) => (protocol === "tcp" ? port : []))];
+  const open = [
+    ...publicPorts,
+    ...fixed.flatMap(({ peer, port }) => (peer === self.peer ? port : [])),
+    ...published.flatMap(({ protocol, port }) => (protocol === "tcp" ? port : [])),
+  ];
   const plan: NetworkPlan = {
     address: self.addr,
     subnet,
@@ -85,20 +103,32 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
     privatePorts: isLoopback(self.addr) ? [] : privateRangesOf(registry, self, facts, open),
     admitted: sorted([
       ...facts.networks,
-      ...[...links].flatMap(([{ peer }, link]) => (link === "direct" || link === "probing" ? (addresses[peer] ?? []) : [])),
-      ...[...bridgedGuests(registry.instances).get("all")].flatMap(({ nics }) => routable(nics.flatMap(({ ip }) => ip ?? []))),
+      ...[...links].flatMap(([{ peer }, link]) =>
+        link === "direct" || link === "probing" ? (addresses[peer] ?? []) : [],
+      ),
+      ...[...bridgedGuests(registry.instances).get("all")].flatMap(({ nics }) =>
+        routable(nics.flatMap(({ ip }) => ip ?? [])),
+      ),
     ]),
     directPorts: facts.hasDirectDatabases ? rangesOf(replicaPortsOf(registry)) : [],
     publicPorts,
-    fixedPorts: fixed.flatMap(({ peer, port }) => (addresses[peer] ?? []).filter((one) => familyOf(one) === "ipv4").map((address) => ({ address, port }))),
+    fixedPorts: fixed.flatMap(({ peer, port }) =>
+      (addresses[peer] ?? []).filter((one) => familyOf(one) === "ipv4").map((address) => ({ address, port })),
+    ),
     resolver: facts.resolver,
     containers: attached.map(([uuid, one]) => containerOf(view, facts, uuid, one)),
-    services: sorted(names.keys()).map((name) => ({ address: names.get(name) ?? "", ...serviceOf(view, name, listeners, reach) })),
+    services: sorted(names.keys()).map((name) => ({
+      address: names.get(name) ?? "",
+      ...serviceOf(view, name, listeners, reach),
+    })),
     published,
     applicationPorts: rangesOf(APPLICATION_RANGES, open),
     programs: instancesOn(registry, self.peer)
       .instances.filter(({ uuid }) => !Object.hasOwn(facts.attachments, uuid))
-      .map((one) => ({ uuid: one.uuid, ports: [facts.ownPorts.get(one.uuid) ?? [], namedPortsOf(registry, one)].flat() })),
+      .map((one) => ({
+        uuid: one.uuid,
+        ports: [facts.ownPorts.get(one.uuid) ?? [], namedPortsOf(registry, one)].flat(),
+      })),
   };
   return { plan, known: reach.found, addresses };
 }
@@ -112,7 +142,12 @@ function subnetOfHost({ network, addr, uid }: Member, own: string): string | nev
 function addressesOf({ membership }: ClusterView, member: Member, facts: NetworkFacts): string[] {
   const reported = membership.view(member.peer).report?.facts.static.addresses.map(({ address }) => address);
   const listening = member.mesh_addrs.map((multiaddr) => multiaddr.split("/")[2] ?? "");
-  return routable([member.addr, ...member.external_addrs, ...listening, ...(reported ?? facts.addresses[member.peer] ?? [])]);
+  return routable([
+    member.addr,
+    ...member.external_addrs,
+    ...listening,
+    ...(reported ?? facts.addresses[member.peer] ?? []),
+  ]);
 }
 
 function routable(texts: readonly string[]): string[] {
@@ -120,7 +155,11 @@ function routable(texts: readonly string[]): string[] {
   return sorted(addresses.filter((address) => !isLoopback(address) && !isWildcard(address)));
 }
 
-function tunnelOf({ registry }: ClusterView, facts: NetworkFacts, links: ReadonlyMap<Member, PeerLink>): Tunnel | null {
+function tunnelOf(
+  { registry }: ClusterView,
+  facts: NetworkFacts,
+  links: ReadonlyMap<Member, PeerLink>,
+): Tunnel | null {
   const { tunnel, self, narrow } = facts;
   // An address has one peer. A host that has failed may have left its own to another.
   const byAddress = new Map(
@@ -138,9 +177,17 @@ function tunnelOf({ registry }: ClusterView, facts: NetworkFacts, links: Readonl
   return { ...tunnel, ports: tunneledRangesOf(registry, facts), peers };
 }
 
-function containerOf({ registry }: ClusterView, { self, subnet, ownPorts }: NetworkFacts, uuid: string, attachment: Attachments[string]): PlannedContainer {
+function containerOf(
+  { registry }: ClusterView,
+  { self, subnet, ownPorts }: NetworkFacts,
+  uuid: string,
+  attachment: Attachments[string],
+): PlannedContainer {
   const instance = registry.instances.get(uuid);
-  const users = instance === undefined ? [] : [...usersByName(registry.instances).get(workloadNameOf(registry, instance))];
+  const users =
+    instance === undefined
+      ? []
+      : [...usersByName(registry.instances).get(workloadNameOf(registry, instance))];
   const hosts = new Set(users.flatMap((one) => [assignedHostOf(one), one.former]));
   const callers = [...hosts].flatMap((peer) => {
     const host = peer === self.peer ? undefined : registry.members.get(peer ?? "");
@@ -157,10 +204,18 @@ function containerOf({ registry }: ClusterView, { self, subnet, ownPorts }: Netw
 }
 
 /** Returns the connections that must not outlast a change of the plan. `isLost` takes a container's address. */
-export function endedFlowsOf(before: NetworkPlan | null, after: NetworkPlan, isLost: (address: string) => boolean): EndedFlows {
+export function endedFlowsOf(
+  before: NetworkPlan | null,
+  after: NetworkPlan,
+  isLost: (address: string) => boolean,
+): EndedFlows {
   const backendsIn = (plan: NetworkPlan | null): Set<string> =>
     new Set([...(plan?.services ?? []), ...(plan?.published ?? [])].flatMap(({ backends }) => backends));
-  const containersIn = (plan: NetworkPlan | null): Set<string> => new Set(plan?.containers.map(({ address }) => address));
+  const containersIn = (plan: NetworkPlan | null): Set<string> =>
+    new Set(plan?.containers.map(({ address }) => address));
   const left = [...backendsIn(before).difference(backendsIn(after))];
-  return { udp: left, all: [...containersIn(before).difference(containersIn(after)), ...left.filter(isLost)] };
+  return {
+    udp: left,
+    all: [...containersIn(before).difference(containersIn(after)), ...left.filter(isLost)],
+  };
 }

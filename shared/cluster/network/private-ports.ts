@@ -47,7 +47,10 @@ const withFixedPort = defineIndex((one: Instance) => (fixedPortOf(one) === null 
 
 /** Returns the ports of `params.port`, each of which is open on one host. */
 export function fixedPortsOf({ instances }: State): { readonly peer: string; readonly port: number }[] {
-  return [...withFixedPort(instances).get("fixed")].map((one) => ({ peer: assignedHostOf(one) ?? "", port: fixedPortOf(one) ?? 0 }));
+  return [...withFixedPort(instances).get("fixed")].map((one) => ({
+    peer: assignedHostOf(one) ?? "",
+    port: fixedPortOf(one) ?? 0,
+  }));
 }
 
 /** Returns the ports that users have opened on all hosts, other than with `publish`. */
@@ -58,7 +61,9 @@ export function publicPortsOf(registry: State): number[] {
     ...databases(registry).flatMap(({ port, readPort }) => [port, readPort]),
     ...(sitesOf(registry).length > 0 ? [HTTP_PORT, HTTPS_PORT] : []),
   ];
-  return [...new Set(ports)].flatMap((port) => (port && !privatePorts.has(port) ? port : [])).toSorted((a, b) => a - b);
+  return [...new Set(ports)]
+    .flatMap((port) => (port && !privatePorts.has(port) ? port : []))
+    .toSorted((a, b) => a - b);
 }
 
 /** Returns the ports of the host's database proxy and load balancer that an instance names. */
@@ -71,7 +76,12 @@ export function namedPortsOf(registry: State, instance: Instance): number[] {
 }
 
 /** @param published The ports that users have opened on this host. */
-export function privateRangesOf(registry: State, self: Member, facts: PortFacts, published: readonly number[]): PortRange[] {
+export function privateRangesOf(
+  registry: State,
+  self: Member,
+  facts: PortFacts,
+  published: readonly number[],
+): PortRange[] {
   const proxied = facts.hasPrivateProxyPorts ? privatePortsOf(registry) : [];
   const ports = [
     // A declared replica listens where its host's settings say, and has clients of its own.
@@ -92,23 +102,34 @@ export function privateRangesOf(registry: State, self: Member, facts: PortFacts,
 /** Whether an instance is a guest on a bridge that obtains its own IP address, so that no rule can name it. */
 function hasUnknownAddress(registry: State, host: Member, instance: Instance): boolean {
   if (!isBridgedGuest(instance)) return false;
-  const bridged = instance.nics.map((nic) => resolveNic(registry, host, nic)).filter(({ link }) => link !== "");
+  const bridged = instance.nics
+    .map((nic) => resolveNic(registry, host, nic))
+    .filter(({ link }) => link !== "");
   return bridged.some((nic) => fixedAddressOf(nic, bridged) === null);
 }
 
 /** Returns the ports of all replicas, including those that a host's settings declare. */
 export function replicaPortsOf(registry: State): number[] {
   const used = claimedNodePorts(registry);
-  return [...used.values().filter((port) => port > 0), ...freePorts(used, NODE_PORTS).take(SPARE_REPLICA_PORTS)];
+  return [
+    ...used.values().filter((port) => port > 0),
+    ...freePorts(used, NODE_PORTS).take(SPARE_REPLICA_PORTS),
+  ];
 }
 
 /** Returns the ports between the hosts that use the tunnel. Other programs' ports do not come to depend on it. */
-export function tunneledRangesOf(registry: State, { discoveryPorts, hasDirectDatabases }: PortFacts): PortRange[] {
-  return rangesOf([
-    ...APPLICATION_RANGES,
-    ...fixedPortsOf(registry).map(({ port }) => port),
-    ...claimedPorts(registry),
-    ...discoveryPorts,
-    ...replicaPortsOf(registry),
-  ], hasDirectDatabases ? replicaPortsOf(registry) : []);
+export function tunneledRangesOf(
+  registry: State,
+  { discoveryPorts, hasDirectDatabases }: PortFacts,
+): PortRange[] {
+  return rangesOf(
+    [
+      ...APPLICATION_RANGES,
+      ...fixedPortsOf(registry).map(({ port }) => port),
+      ...claimedPorts(registry),
+      ...discoveryPorts,
+      ...replicaPortsOf(registry),
+    ],
+    hasDirectDatabases ? replicaPortsOf(registry) : [],
+  );
 }

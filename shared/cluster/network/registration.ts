@@ -23,5 +23,7 @@ export function registrationOf(
     (!isConfigured || rangeOf(network.subnet) === range) &&
     network.tunnel?.key === tunnel?.key &&
     network.tunnel?.port === tunnel?.port;
-  return isCurrent ? null : { type: "member.set_network", peer, range, isConfigured, ...(tunnel && { tunnel }) };
+  return isCurrent
+    ? null
+    : { type: "member.set_network", peer, range, isConfigured, ...(tunnel && { tunnel }) };
 }

@@ -36,7 +36,12 @@ export function hostNamesOf(registry: Readonly<RegistryState>, name: string): re
   return [name, ...templateListOf(registry, target.group, "aliases").map(String)];
 }
 
-export function serviceOf(view: ClusterView, name: string, at: Listeners, reach: Reach): Omit<PlannedService, "address"> {
+export function serviceOf(
+  view: ClusterView,
+  name: string,
+  at: Listeners,
+  reach: Reach,
+): Omit<PlannedService, "address"> {
   const { registry } = view;
   if (isDatabaseName(registry, name)) {
     const { port, engine } = databaseNamed(registry, name) ?? {};
@@ -47,14 +52,21 @@ export function serviceOf(view: ClusterView, name: string, at: Listeners, reach:
   if (target === null) return { proxy: null, backends: [] };
   const backends = readyContainersOf(view, target, reach).map(({ address }) => address);
   const ports = balancedPortsOf(view, target, backends.length > 0);
-  return { proxy: port === undefined || ports?.length === 0 ? null : { ports, address: at.balancer, port }, backends };
+  return {
+    proxy: port === undefined || ports?.length === 0 ? null : { ports, address: at.balancer, port },
+    backends,
+  };
 }
 
 /**
  * Returns the TCP ports of a name that go through the load balancer; null means all. A group's declared ports do, so that
  * a release can wait for their connections. So does whatever has no address that this host reaches.
  */
-function balancedPortsOf(view: ClusterView, target: AddressTarget, hasBackends: boolean): readonly number[] | null {
+function balancedPortsOf(
+  view: ClusterView,
+  target: AddressTarget,
+  hasBackends: boolean,
+): readonly number[] | null {
   const instances = instancesOf(view, target);
   const declared = [...new Set(instances.flatMap(containerPortsOf))].toSorted((a, b) => a - b);
   const listensOnPort = (one: Instance): boolean =>
@@ -71,7 +83,9 @@ function readyContainersOf(view: ClusterView, target: AddressTarget, { reaches, 
   return instancesOf(view, target).flatMap((instance) => {
     const host = registry.members.get(assignedHostOf(instance) ?? "");
     if (host === undefined || !reaches(host.peer)) return [];
-    const report = membership.view(host.peer).report?.instances?.instances.find(({ uuid }) => uuid === instance.uuid);
+    const report = membership
+      .view(host.peer)
+      .report?.instances?.instances.find(({ uuid }) => uuid === instance.uuid);
     const isUnheard = report === undefined || report.state === "starting" || unheard === host.addr;
     const isReady = report?.state === "up" && routed.has(`${host.addr} ${report.port}`);
     const address = isReady ? report.address : isUnheard ? known[instance.uuid] : undefined;

@@ -36,7 +36,10 @@ interface PortRange {
 export function portFor(view: ClusterView, range: PortRange): number | null {
   const { registry } = view;
   const taken = [...registry.members.keys()].flatMap((peer) => liveReportOf(view, peer)?.takenPorts ?? []);
-  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken, ...reservedPortsOf(view)]), range);
+  const [port = null] = freePorts(
+    new Set([...usedPorts(registry), ...taken, ...reservedPortsOf(view)]),
+    range,
+  );
   return port;
 }
 

@@ -36,14 +36,20 @@ export function publishersOf(state: State): Publisher[] {
   for (const instance of instances)
     for (const publication of parsePublish(instance.publish)) {
       const key = hostPortOf(publication);
-      const publicationOf = (one: Instance) => parsePublish(one.publish).find((other) => hostPortOf(other) === key);
-      if (!byPort.has(key)) byPort.set(key, { name: workloadNameOf(state, instance), publication, publicationOf });
+      const publicationOf = (one: Instance) =>
+        parsePublish(one.publish).find((other) => hostPortOf(other) === key);
+      if (!byPort.has(key))
+        byPort.set(key, { name: workloadNameOf(state, instance), publication, publicationOf });
     }
   return [...byPort].toSorted(([a], [b]) => byText(a, b)).map(([, publisher]) => publisher);
 }
 
 /** Returns a list among the fields of a group's template. */
-export function templateListOf({ profiles }: State, group: ScalingGroup, field: "publish" | "aliases"): readonly unknown[] {
+export function templateListOf(
+  { profiles }: State,
+  group: ScalingGroup,
+  field: "publish" | "aliases",
+): readonly unknown[] {
   const properties = profiles.get(group.profile)?.spec["properties"];
   const list = isRecord(properties) ? properties[field] : null;
   return Array.isArray(list) ? list : [];
@@ -51,8 +57,13 @@ export function templateListOf({ profiles }: State, group: ScalingGroup, field: 
 
 /** Maps each published port, such as `2222/tcp`, to its workload. A group has its ports also without an instance. */
 export function publishedPortsOf(state: State): ReadonlyMap<string, Pick<Publisher, "name" | "publication">> {
-  const ofGroups = state.scalingGroups.values().flatMap((group) =>
-    parsePublish(templateListOf(state, group, "publish") as Publish).map((publication) => ({ name: group.name, publication })),
-  );
+  const ofGroups = state.scalingGroups
+    .values()
+    .flatMap((group) =>
+      parsePublish(templateListOf(state, group, "publish") as Publish).map((publication) => ({
+        name: group.name,
+        publication,
+      })),
+    );
   return new Map([...ofGroups, ...publishersOf(state)].map((one) => [hostPortOf(one.publication), one]));
 }

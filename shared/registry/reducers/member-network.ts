@@ -20,12 +20,15 @@ const Body = {
 const setNetwork = rule(Body, (state, { peer, range: proposed, isConfigured, tunnel }) => {
   const member = state.members.get(peer);
   if (member === undefined) return refuse("member_not_found", { peer });
-  if (!isWorkloadRange(proposed)) return refuse("bad_request", { field: "range", rule: "must be a private /12" });
+  if (!isWorkloadRange(proposed))
+    return refuse("bad_request", { field: "range", rule: "must be a private /12" });
   const range = isConfigured ? proposed : (clusterRangeOf(state) ?? proposed);
   const taken = new Set(state.members.values().flatMap(({ network }) => (network ? [network.subnet] : [])));
   const { subnet: before } = member.network ?? {};
-  const subnet = before !== undefined && rangeOf(before) === range ? before : subnetFor(range, member.uid, taken);
-  if (subnet === null) return refuse("bad_request", { field: "range", rule: "has no subnet left for this host" });
+  const subnet =
+    before !== undefined && rangeOf(before) === range ? before : subnetFor(range, member.uid, taken);
+  if (subnet === null)
+    return refuse("bad_request", { field: "range", rule: "has no subnet left for this host" });
   // Hosts that join from now on have never reached this one outside the tunnel.
   const directUpTo = tunnel ? Math.min(member.directUpTo ?? 0, state.nextUid - 1) : ALL_UIDS;
   const network = { subnet, ...(tunnel && { tunnel: { key: tunnel.key, port: tunnel.port } }) };

@@ -90,7 +90,12 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
     () => (prng.chance(0.4) ? { type: "member.remove", peer } : { type: "member.activate", peer }),
     () => ({ type: "member.set_failed", peer, failed: prng.chance(0.8) }),
     () => ({ type: "member.set_failed", peer, failed: true }),
-    () => ({ type: "member.set_network", peer, range: prng.chance(0.8) ? "10.208.0.0/12" : "10.0.0.0/8", isConfigured: prng.chance(0.5) }),
+    () => ({
+      type: "member.set_network",
+      peer,
+      range: prng.chance(0.8) ? "10.208.0.0/12" : "10.0.0.0/8",
+      isConfigured: prng.chance(0.5),
+    }),
     () => ({ type: "cluster.configure", candidate_pool_size: n() }),
     () => ({ type: "zone.create", name }),
     () => ({ type: "zone.create", name }),

@@ -35,18 +35,34 @@ export class LargeNetwork {
     const { uses = [] } = this.view.registry.instances.get(uuid) ?? {};
     const { [uuid]: _former, ...others } = this.#attachments[at] ?? {};
     const ports = [{ port: 15_000 + Math.floor(n / this.#attachments.length), to: 80, isPrivate: true }];
-    const { [key]: own, ...rest } = withAttachment(others, this.#member(at).network?.subnet ?? "", { uuid: key, ports, uses });
+    const { [key]: own, ...rest } = withAttachment(others, this.#member(at).network?.subnet ?? "", {
+      uuid: key,
+      ports,
+      uses,
+    });
     const attachments = { ...rest, ...(own && { [uuid]: own }) };
     this.#attachments[at] = attachments;
     const instances = Object.entries(attachments).map(
-      ([id, one]) => ({ uuid: id, state: "up", memory: 0, vcpus: 1, why: "", port: one.ports[0]?.port ?? 1, address: one.address }) as const,
+      ([id, one]) =>
+        ({
+          uuid: id,
+          state: "up",
+          memory: 0,
+          vcpus: 1,
+          why: "",
+          port: one.ports[0]?.port ?? 1,
+          address: one.address,
+        }) as const,
     );
     this.#views[at] = makeHostView({ instances });
   }
 
   /** @param at The host's number, from 0. */
   planOf(at: number): NetworkPlan {
-    return planNetwork(this.view, networkFactsOf(this.#member(at), { attachments: this.#attachments[at] ?? {} })).plan;
+    return planNetwork(
+      this.view,
+      networkFactsOf(this.#member(at), { attachments: this.#attachments[at] ?? {} }),
+    ).plan;
   }
 
   #member(at: number): Member {

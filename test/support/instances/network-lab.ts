@@ -75,7 +75,9 @@ export class Machine {
   /** Returns a server's greeting, or `none`. */
   async call(host: string, port: number, { protocol = "tcp", from = 0, uid = 0 } = {}): Promise<string> {
     const args = [protocol, host, port, from, uid].map(String);
-    return (await promisify(execFile)("env", [...this.enter, "/usr/bin/python3", "-c", CLIENT, ...args])).stdout.trim();
+    return (
+      await promisify(execFile)("env", [...this.enter, "/usr/bin/python3", "-c", CLIENT, ...args])
+    ).stdout.trim();
   }
 }
 
@@ -140,7 +142,17 @@ export class LabHost extends Machine {
       exec nsenter --net=/run/network sh -c 'echo; exec sleep 999'`;
     const link = `${address} ${gatewayOf(this.subnet)} muster-c${numberIn(this.subnet, address)}`;
     const variables = [`MUSTER_NETWORK=${link}`, `MUSTER_HOSTS=${hosts}`, `resolver=${resolver}`];
-    const isolated = ["unshare", "--mount", "--pid", "--kill-child", "--mount-proc", "bash", "-ec", script, CONTAINER_SCRIPT];
+    const isolated = [
+      "unshare",
+      "--mount",
+      "--pid",
+      "--kill-child",
+      "--mount-proc",
+      "bash",
+      "-ec",
+      script,
+      CONTAINER_SCRIPT,
+    ];
     const { child, line } = await this.#lab.start([...variables, ...this.enter, ...isolated]);
     if (line !== "") throw new Error(line);
     const { stdout } = await promisify(execFile)("pgrep", ["--parent", String(child.pid)]);
@@ -163,7 +175,9 @@ export class NetworkLab implements Disposable {
   /** Starts a process, and returns its first line. */
   async start(command: readonly string[]) {
     const child = this.spawn(command);
-    const lines = [child.stdout, child.stderr].flatMap((input) => (input ? once(createInterface({ input }), "line") : []));
+    const lines = [child.stdout, child.stderr].flatMap((input) =>
+      input ? once(createInterface({ input }), "line") : [],
+    );
     const [line = ""] = (await Promise.race(lines)) as string[];
     return { child, line };
   }
@@ -182,7 +196,9 @@ export class NetworkLab implements Disposable {
 
   async host(n: number): Promise<LabHost> {
     const host = new LabHost(this, (await this.machine()).pid, n);
-    await (await this.switch).run(`ip link add port${n} master lan up type veth peer name eth0 netns ${host.pid}`);
+    await (
+      await this.switch
+    ).run(`ip link add port${n} master lan up type veth peer name eth0 netns ${host.pid}`);
     await host.run(`ip address add ${host.address}/24 dev eth0; ip link set eth0 up`);
     return host;
   }

@@ -79,7 +79,12 @@ export class NetworkProbe {
     const names = all.filter((name) => !isWorkloadDevice(name)).toSorted(byText);
     const links = await this.#links(names);
     return {
-      addresses: hostAddresses(Object.fromEntries(Object.entries(this.#machine.addresses()).filter(([name]) => !isWorkloadDevice(name))), links),
+      addresses: hostAddresses(
+        Object.fromEntries(
+          Object.entries(this.#machine.addresses()).filter(([name]) => !isWorkloadDevice(name)),
+        ),
+        links,
+      ),
       bridges: names.filter((name) => links.get(name)?.bridge === true).slice(0, HOST_ADDRESSES_MAX),
     };
   }

@@ -7,7 +7,8 @@ export async function attachContainer(
   ports: AssignedPorts,
 ): Promise<{ readonly container: Container | undefined; readonly assigned: AssignedPorts }> {
   const container = program?.container;
-  if (container === undefined || container.cards.length > 0 || attach === undefined) return { container, assigned: ports };
+  if (container === undefined || container.cards.length > 0 || attach === undefined)
+    return { container, assigned: ports };
   const network = await attach(ports);
   return { container: { ...container, network }, assigned: { ...ports, address: network.address } };
 }

@@ -642,7 +642,8 @@ test("a pair that cannot use the tunnel is one issue, and so are the hosts witho
   expect(issuesOf(known())).toMatchObject([
     { summary: "Hosts b and c cannot use the tunnel between them", command: "ufw allow 9445/udp" },
   ]);
-  for (const peer of [B, C]) reportFrom(peer, { troubles: [hostIssue("tunnel_missing", "", "wg is not installed")] });
+  for (const peer of [B, C])
+    reportFrom(peer, { troubles: [hostIssue("tunnel_missing", "", "wg is not installed")] });
   expect(issuesOf(known())).toMatchObject([{ kind: "tunnel_missing", hosts: ["b", "c"] }]);
   expect(issuesOf(known())[0]?.advisory).not.toBe(true);
   reportFrom(C, { troubles: [hostIssue("firewall_failed", "", "nft refused the rules")] });

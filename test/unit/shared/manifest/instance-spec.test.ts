@@ -202,7 +202,12 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
   } satisfies Record<
     Exclude<
       InstanceField,
-      "image" | "disks" | "uses" | "host_network" | keyof typeof CONTAINER_FIELDS | FieldWith<"exported", false>
+      | "image"
+      | "disks"
+      | "uses"
+      | "host_network"
+      | keyof typeof CONTAINER_FIELDS
+      | FieldWith<"exported", false>
     >,
     unknown
   >;
@@ -213,7 +218,12 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
 }
 const containerSpecs = fc
   .tuple(specsOf(false), some(CONTAINER_FIELDS))
-  .map(([spec, own]) => ({ ...spec, image: "box", ...own, ...((own.container_port || own.aliases) && { nics: [] }) }));
+  .map(([spec, own]) => ({
+    ...spec,
+    image: "box",
+    ...own,
+    ...((own.container_port || own.aliases) && { nics: [] }),
+  }));
 const specsOfGaneti = fc.oneof(specsOf(false), specsOf(true));
 const specs = fc.oneof(specsOf(false), specsOf(true), containerSpecs);
 

@@ -22,7 +22,11 @@ test.each([
   state.networks.set("lan", { subnet: "10.5.0.0/24", links: [] } as unknown as Network);
   const user = { kind, host, nics: [nic] } as unknown as Instance;
   expect(
-    addressClientsOf(state, state.members.get("peer-1") as Member, { users: [user], source: "10.0.0.99", subnet: "10.208.16.0/22" }),
+    addressClientsOf(state, state.members.get("peer-1") as Member, {
+      users: [user],
+      source: "10.0.0.99",
+      subnet: "10.208.16.0/22",
+    }),
   ).toEqual({
     own: [...[...OWN, ...(others ?? [])].toSorted(), "10.208.16.0/22", "169.254.64.0/18"],
     admitsAll: others === null,

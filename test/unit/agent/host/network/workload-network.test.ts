@@ -36,7 +36,9 @@ const NOTHING = { [Symbol.dispose]: () => {} };
 const INSTANCES = { reports: () => ({ instances: [] }) as unknown as HostInstances, onChange: () => NOTHING };
 
 function open(log: RegistryLog, networks: readonly string[] = []): WorkloadNetwork {
-  const submit = async (command: Parameters<RegistryLog["apply"]>[0]) => ({ result: log.apply(command).result });
+  const submit = async (command: Parameters<RegistryLog["apply"]>[0]) => ({
+    result: log.apply(command).result,
+  });
   return new WorkloadNetwork(
     {
       self: "peer-1",
@@ -76,7 +78,10 @@ function withContainer(): readonly [RegistryLog, Instance] {
 }
 
 test("the tunnel's public key is the one that WireGuard derives", () => {
-  expect(tunnelKeysOf(Buffer.alloc(32))).toEqual({ privateKey: "yXm/tO2VHc0JvTEGfTZmlA8sMW47hgovsba77VUVkZw=", publicKey: "EHJREaYOqKRzeb4KGCa2PPfDsv/T4RgPikQJzhqskTM=" });
+  expect(tunnelKeysOf(Buffer.alloc(32))).toEqual({
+    privateKey: "yXm/tO2VHc0JvTEGfTZmlA8sMW47hgovsba77VUVkZw=",
+    publicKey: "EHJREaYOqKRzeb4KGCa2PPfDsv/T4RgPikQJzhqskTM=",
+  });
 });
 
 // Without nft and ip, the agent plans nothing.
@@ -103,7 +108,9 @@ describe.skipIf(!hasNetworkTools())("a host's network", () => {
       await former.start(INSTANCES, { isMember: true });
       const { address, port } = await former.attach(instance, { port: 15_000 });
       expect(port).toBe(80);
-      expect(plans.at(-1)?.containers).toMatchObject([{ address, ports: [{ port: 15_000, to: 80, isPrivate: true }] }]);
+      expect(plans.at(-1)?.containers).toMatchObject([
+        { address, ports: [{ port: 15_000, to: 80, isPrivate: true }] },
+      ]);
     }
     await using network = open(new RegistryLog());
     await network.start(INSTANCES, { isMember: true });

@@ -15,14 +15,20 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { makeFacts } from "#test/support/host-facts-builder.ts";
-import { clusterViewOf, makeHostView, makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
+import {
+  clusterViewOf,
+  makeHostView,
+  makeInstanceSpec,
+  withHosts,
+} from "#test/support/instances/instance-builders.ts";
 import { LargeNetwork } from "#test/support/instances/large-network.ts";
 import { keyOf, networkFactsOf, registerNetworks } from "#test/support/instances/network-facts.ts";
 import { makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 
 const plannedOn = (view: ClusterView, facts: Partial<NetworkFacts> = {}) =>
   planNetwork(view, networkFactsOf(view.registry.members.get("peer-1") as Member, facts));
-const planOf = (log: RegistryLog, facts: Partial<NetworkFacts> = {}) => plannedOn(clusterViewOf(log, []), facts).plan;
+const planOf = (log: RegistryLog, facts: Partial<NetworkFacts> = {}) =>
+  plannedOn(clusterViewOf(log, []), facts).plan;
 
 function addInstance({ state }: RegistryLog, n: number, fields: Partial<Instance>): void {
   const instance = { ...makeInstanceSpec(n), host: null, next: null, former: null, createdAt: n, ...fields };
@@ -32,7 +38,10 @@ function addInstance({ state }: RegistryLog, n: number, fields: Partial<Instance
 describe("the tunnel", () => {
   const linksOf = (log: RegistryLog, facts: Partial<NetworkFacts> = {}) => {
     const { tunnel, admitted } = planOf(log, facts);
-    return { routed: tunnel?.peers.filter(({ isRouted }) => isRouted).map(({ address }) => address) ?? [], admitted };
+    return {
+      routed: tunnel?.peers.filter(({ isRouted }) => isRouted).map(({ address }) => address) ?? [],
+      admitted,
+    };
   };
 
   test("is the only way between new hosts, also before a key is known", () => {
@@ -74,7 +83,12 @@ describe("the tunnel", () => {
   test("carries the databases' proxy ports and Sentinel's", () => {
     const log = withReplicaSet(["a", "b"], { set: { port: 10_000, private_port: true } });
     registerNetworks(log);
-    expect(planOf(log, { discoveryPorts: [26_379] }).tunnel?.ports).toEqual(expect.arrayContaining([[10_000, 10_000], [26_379, 26_379]]));
+    expect(planOf(log, { discoveryPorts: [26_379] }).tunnel?.ports).toEqual(
+      expect.arrayContaining([
+        [10_000, 10_000],
+        [26_379, 26_379],
+      ]),
+    );
   });
 
   test("carries declared replicas and fixed ports too, and no replica if databases are direct", () => {
@@ -82,10 +96,24 @@ describe("the tunnel", () => {
     registerNetworks(log);
     log.state.nodes.set("declared", { uri: "10.0.0.1:3301" } as RegisteredNode);
     addInstance(log, 1, { host: "peer-2", params: { port: "8080" } });
-    expect(planOf(log).tunnel?.ports).toEqual([[3301, 3301], [8080, 8080], [15_000, 20_099], [31_000, 31_999]]);
+    expect(planOf(log).tunnel?.ports).toEqual([
+      [3301, 3301],
+      [8080, 8080],
+      [15_000, 20_099],
+      [31_000, 31_999],
+    ]);
     expect(planOf(log, { hasDirectDatabases: true })).toMatchObject({
-      tunnel: { ports: [[8080, 8080], [15_000, 19_999], [31_000, 31_999]] },
-      directPorts: [[3301, 3301], [20_000, 20_099]],
+      tunnel: {
+        ports: [
+          [8080, 8080],
+          [15_000, 19_999],
+          [31_000, 31_999],
+        ],
+      },
+      directPorts: [
+        [3301, 3301],
+        [20_000, 20_099],
+      ],
     });
   });
 });
@@ -97,7 +125,10 @@ describe("a host's subnet", () => {
       log.must({ type: "member.set_network", peer, range, isConfigured });
       return log.state.members.get(peer)?.network?.subnet;
     };
-    expect([register("peer-2", "10.176.0.0/12"), register("peer-1", "10.208.0.0/12")]).toEqual(["10.176.20.0/22", "10.176.16.0/22"]);
+    expect([register("peer-2", "10.176.0.0/12"), register("peer-1", "10.208.0.0/12")]).toEqual([
+      "10.176.20.0/22",
+      "10.176.16.0/22",
+    ]);
     expect(register("peer-1", "172.16.0.0/12", true)).toBe("172.16.16.0/22");
   });
 
@@ -125,12 +156,30 @@ describe("the admitted sources", () => {
     const second = log.state.members.get("peer-2") as Member;
     const mesh = ["/ip6/2001:DB8:0::3/tcp/9444", "/dns/three/tcp/9444", "/ip4/127.0.0.1/tcp/9444"];
     log.state.members.set("peer-2", { ...second, external_addrs: ["203.0.113.3"], mesh_addrs: mesh });
-    const nics = makeInstanceSpec(1).nics.map((nic) => ({ ...nic, link: "br0", ip: "192.168.5.9" })) as Instance["nics"];
+    const nics = makeInstanceSpec(1).nics.map((nic) => ({
+      ...nic,
+      link: "br0",
+      ip: "192.168.5.9",
+    })) as Instance["nics"];
     addInstance(log, 1, { kind: "vm", nics });
     const facts = makeFacts();
-    const report = { facts: { ...facts, static: { ...facts.static, addresses: [{ address: "198.51.100.2" } as HostAddress] } } };
-    const { plan, addresses } = plannedOn(clusterViewOf(log, [undefined, { liveness: "alive", report }]), { networks: ["10.8.0.0/24"] });
-    expect(plan.admitted).toEqual(["10.0.0.2", "10.8.0.0/24", "192.168.5.9", "198.51.100.2", "2001:db8::3", "203.0.113.3"]);
+    const report = {
+      facts: {
+        ...facts,
+        static: { ...facts.static, addresses: [{ address: "198.51.100.2" } as HostAddress] },
+      },
+    };
+    const { plan, addresses } = plannedOn(clusterViewOf(log, [undefined, { liveness: "alive", report }]), {
+      networks: ["10.8.0.0/24"],
+    });
+    expect(plan.admitted).toEqual([
+      "10.0.0.2",
+      "10.8.0.0/24",
+      "192.168.5.9",
+      "198.51.100.2",
+      "2001:db8::3",
+      "203.0.113.3",
+    ]);
     expect(planOf(log, { addresses }).admitted).toContain("198.51.100.2");
   });
 });
@@ -138,8 +187,13 @@ describe("the admitted sources", () => {
 describe("the private ports", () => {
   test("are the instances', the replicas', the next replicas' and Sentinel's", () => {
     const log = withHosts(1);
-    for (const port of [3301, 20_000, 20_500]) log.state.nodes.set(`n${port}`, { uri: `10.0.0.1:${port}` } as RegisteredNode);
-    expect(planOf(log, { discoveryPorts: [26_379] }).privatePorts).toEqual([[15_000, 20_100], [20_500, 20_500], [26_379, 26_379]]);
+    for (const port of [3301, 20_000, 20_500])
+      log.state.nodes.set(`n${port}`, { uri: `10.0.0.1:${port}` } as RegisteredNode);
+    expect(planOf(log, { discoveryPorts: [26_379] }).privatePorts).toEqual([
+      [15_000, 20_100],
+      [20_500, 20_500],
+      [26_379, 26_379],
+    ]);
   });
 
   test("include a private proxy port, unless the host's settings publish it", () => {
@@ -152,7 +206,11 @@ describe("the private ports", () => {
     const log = withReplicaSet(["a"], { set: { port: 16_000, read_port: 16_001 } });
     addInstance(log, 1, { host: "peer-1", params: { port: "15001" } });
     addInstance(log, 2, { host: "peer-2", params: { port: "15002" } });
-    expect(planOf(log, { openPorts: [9443, 20_099] }).privatePorts).toEqual([[15_000, 15_000], [15_002, 15_999], [16_002, 20_098]]);
+    expect(planOf(log, { openPorts: [9443, 20_099] }).privatePorts).toEqual([
+      [15_000, 15_000],
+      [15_002, 15_999],
+      [16_002, 20_098],
+    ]);
   });
 
   test("form ranges that cover exactly their ports", () => {
@@ -161,7 +219,9 @@ describe("the private ports", () => {
     const portsIn = (ranges: readonly (readonly [number, number])[]): number[] =>
       ranges.flatMap(([first, last]) => Array.from({ length: last - first + 1 }, (_, step) => first + step));
     const property = fc.property(spans, fc.array(port), (included, excluded) => {
-      const expected = new Set(portsIn(included.map(({ first, last }) => [first, last]))).difference(new Set(excluded));
+      const expected = new Set(portsIn(included.map(({ first, last }) => [first, last]))).difference(
+        new Set(excluded),
+      );
       expect(portsIn(rangesOf(included, excluded))).toEqual([...expected].toSorted((a, b) => a - b));
     });
     fc.assert(property, { seed: 1 });
@@ -171,10 +231,23 @@ describe("the private ports", () => {
 describe("a name", () => {
   const ADDRESS = "10.208.20.7";
   const attachments = withAttachment({}, "10.208.16.0/22", { uuid: "i-1", ports: [], uses: ["db"] });
-  const UP = { uuid: "i-2", state: "up", memory: 0, vcpus: 1, why: "", port: 15_000, address: ADDRESS } as const;
+  const UP = {
+    uuid: "i-2",
+    state: "up",
+    memory: 0,
+    vcpus: 1,
+    why: "",
+    port: 15_000,
+    address: ADDRESS,
+  } as const;
 
   /** The first host has a container that uses `db`, which is on the second. */
-  function plannedWith(db: Partial<Instance>, report: InstanceReport | null, facts: Partial<NetworkFacts> = {}, without: number[] = []) {
+  function plannedWith(
+    db: Partial<Instance>,
+    report: InstanceReport | null,
+    facts: Partial<NetworkFacts> = {},
+    without: number[] = [],
+  ) {
     const log = withHosts(2);
     registerNetworks(log, without);
     log.state.addresses.set("db", { name: "db", port: 31_000 });
@@ -183,14 +256,27 @@ describe("a name", () => {
     const views = [undefined, report === null ? undefined : makeHostView({ instances: [report] })];
     return plannedOn(clusterViewOf(log, views), { attachments, ...facts });
   }
-  const proxied = (ports: number[] | null) => ({ proxy: { ports, address: "10.0.0.1", port: 31_000 }, backends: [] });
+  const proxied = (ports: number[] | null) => ({
+    proxy: { ports, address: "10.0.0.1", port: 31_000 },
+    backends: [],
+  });
   const { address: _address, ...withoutAddress } = UP;
 
   test.each<[string, Partial<Instance>, InstanceReport, object]>([
-    ["a container's address, at all ports", { container_port: 3306 }, UP, { proxy: null, backends: [ADDRESS] }],
+    [
+      "a container's address, at all ports",
+      { container_port: 3306 },
+      UP,
+      { proxy: null, backends: [ADDRESS] },
+    ],
     ["the same without a declared port", {}, UP, { proxy: null, backends: [ADDRESS] }],
     ["a program's PORT", { kind: "process" }, withoutAddress, proxied(null)],
-    ["the declared ports of a container without an address", { container_port: [22, 80] }, withoutAddress, proxied([22, 80])],
+    [
+      "the declared ports of a container without an address",
+      { container_port: [22, 80] },
+      withoutAddress,
+      proxied([22, 80]),
+    ],
     ["no stopped container", { container_port: 3306 }, { ...UP, state: "down" }, proxied([3306])],
   ])("leads to %s", (_what, db, report, service) => {
     expect(plannedWith(db, report).plan.services).toMatchObject([service]);
@@ -213,7 +299,10 @@ describe("a name", () => {
   test("is published by every host, except over another program's listener", () => {
     const publish = ["2222:22", "127.0.0.1:53:5353/UDP"];
     const udp = { protocol: "udp", port: 53, to: 5353, isLoopback: true, backends: [ADDRESS] };
-    expect(plannedWith({ publish }, UP).plan.published).toEqual([{ protocol: "tcp", port: 2222, to: 22, isLoopback: false, backends: [ADDRESS] }, udp]);
+    expect(plannedWith({ publish }, UP).plan.published).toEqual([
+      { protocol: "tcp", port: 2222, to: 22, isLoopback: false, backends: [ADDRESS] },
+      udp,
+    ]);
     expect(plannedWith({ publish }, UP, { listeningPorts: [53, 2222] }).plan.published).toEqual([udp]);
   });
 });
@@ -222,7 +311,11 @@ test("a host's containers and names have addresses of their own, and a stopped c
   const ports = [{ port: 8080, to: 80, isPrivate: false }];
   let attachments = {} as ReturnType<typeof withAttachment>;
   for (let n = 0; n < 200; n += 1)
-    attachments = withAttachment(attachments, "10.208.16.0/22", { uuid: `i-${n}`, ports, uses: [`s${n}`, "db"] });
+    attachments = withAttachment(attachments, "10.208.16.0/22", {
+      uuid: `i-${n}`,
+      ports,
+      uses: [`s${n}`, "db"],
+    });
   const all = Object.values(attachments);
   expect(new Set(all.map(({ address }) => address)).size).toBe(200);
   expect(new Set(all.flatMap(({ services }) => Object.values(services))).size).toBe(201);
@@ -234,6 +327,8 @@ test("a release changes the plans only of its own host and of its callers' hosts
   const plans = () => Array.from({ length: 20 }, (_, at) => network.planOf(at));
   const before = plans();
   network.start(10, "next");
-  expect(plans().flatMap((plan, at) => (isDeepStrictEqual(plan, before[at]) ? [] : at))).toEqual([5, 6, 7, 8, 9, 10]);
+  expect(plans().flatMap((plan, at) => (isDeepStrictEqual(plan, before[at]) ? [] : at))).toEqual([
+    5, 6, 7, 8, 9, 10,
+  ]);
   expect(before[10]?.containers[0]?.callers).toHaveLength(5);
 });
