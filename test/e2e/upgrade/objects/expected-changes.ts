@@ -25,6 +25,8 @@ export const RAISE_CHANGES: readonly RegExp[] = [
   /^changed record loginKeys \S+ clearUntil:/,
   // A job's record of an instance's parameters is masked.
   /^changed record jobs #\d+ (?:size:|ops: .*"osparams":.* to .*"osparams":.*"\*{8}")/,
+  // Hosts move into the tunnel.
+  /^added record members .* (?:directUpTo|network)\b/,
   // A group from before the release history gets one.
   /^added record releases /,
 ];

@@ -106,7 +106,7 @@ describe("defaults", () => {
       password: { scryptN: 32_768 },
       ganeti: { users: null, domainSecret: null },
       balancing: { threads: 0, ipv6: "new", trusted: [] },
-      admittedNetworks: null,
+      network: { admitted: [], range: null, hasDirectDatabases: false, privateListeners: ["sentinel.listen", "database.health_listen"] },
       senlin: { webhooksTo: [], deletesInUse: false },
       sentinel: {
         listen: [26_379, 8001].flatMap((port) => ["0.0.0.0", "::"].map((address) => ({ address, port }))),
@@ -132,12 +132,18 @@ test.each([
 });
 
 test.each([
-  ["members", { config: { admittedNetworks: [] } }],
-  ["members,10.8.0.0/24,fd00::1", { config: { admittedNetworks: ["10.8.0.0/24", "fd00::1/128"] } }],
+  ["members", { config: { network: { admitted: [] } } }],
+  ["members,10.8.0.0/24,fd00::1", { config: { network: { admitted: ["10.8.0.0/24", "fd00::1/128"] } } }],
   ["member", { problems: [expect.stringContaining("member is neither `members` nor a network")] }],
   ["fe80::1%eth0", { problems: [expect.stringContaining("is neither")] }],
 ])("workload_ports_from: %s", (text, outcome) => {
   expect(readConfig([], { MUSTER_WORKLOAD_PORTS_FROM: text })).toMatchObject(outcome);
+});
+
+test("a listener that a setting names is not private", () => {
+  expect(readConfig([], { MUSTER_SENTINEL_LISTEN: "0.0.0.0:26379" })).toMatchObject({
+    config: { network: { privateListeners: ["database.health_listen"] } },
+  });
 });
 
 describe("Sentinel listen addresses", () => {

@@ -227,8 +227,11 @@ const CONTAINER = {
   untilS: 7,
 } as const;
 const NETWORK = {
-  ports: [{ address: "10.0.0.1", port: 15_000, to: 80 }],
-  names: [{ name: "db", port: null, to: { address: "10.0.0.1", port: 31_000 } }],
+  address: "10.208.16.2",
+  subnet: "10.208.16.0/22",
+  tag: "",
+  port: 80,
+  names: [{ name: "db", address: "10.208.0.2" }],
 };
 
 test.each([
@@ -248,16 +251,12 @@ test.each([
   ["a volume outside its root", { disks: ["/srv/cache/disk-1", "/srv/cache/disk-2"], volumes: ["/../etc"] }],
   ["a file outside its root", { files: { "../etc/passwd": "" } }],
   ["a file that is not base64", { files: { "/etc/a": "a\nb" } }],
-  ["a rule in a port", { network: { ...NETWORK, ports: [{ address: null, port: "80 accept", to: 80 }] } }],
-  [
-    "a rule in an address",
-    { network: { ...NETWORK, ports: [{ address: "10.0.0.1 accept", port: 80, to: 80 }] } },
-  ],
+  ["a command in its address", { network: { ...NETWORK, address: "10.208.16.2 dev eth0" } }],
+  ["its host's address", { network: { ...NETWORK, address: "10.208.16.1" } }],
+  ["a public subnet", { network: { ...NETWORK, subnet: "203.0.112.0/22", address: "203.0.113.2" } }],
+  ["a command in its device's name", { network: { ...NETWORK, tag: "1 x" } }],
   ["a line in a name", { network: { ...NETWORK, names: [{ ...NETWORK.names[0], name: "a\n::1 b" }] } }],
-  [
-    "a rule in a name's target",
-    { network: { ...NETWORK, names: [{ name: "a", port: 1, to: { address: "}", port: 1 } }] } },
-  ],
+  ["a line in a name's address", { network: { ...NETWORK, names: [{ name: "a", address: "::1 b\n" }] } }],
 ])("rejects a container with %s", (_what, change) => {
   const order = { ...START, container: { ...CONTAINER, network: NETWORK } };
   expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
@@ -298,30 +297,6 @@ test("a container's own variables never reach its launcher, which runs as root",
   });
   expect(variables).not.toHaveProperty("BASH_ENV");
   expect(variables["MUSTER_CONTAINER"]).toContain("BASH_ENV=/tmp/mine");
-});
-
-test("firewall rules hold only addresses, networks and the ports of workloads", () => {
-  const parse = (to: unknown) => parseHelperRequest(JSON.stringify({ do: "firewall", to }));
-  const rules = { sources: ["10.0.0.1", "10.8.0.0/24", "fd00::/8"], ports: [[15_000, 20_099]] };
-  for (const to of [rules, null]) expect(parse(to)).toEqual({ do: "firewall", to });
-  const sources = [
-    "",
-    "one.example",
-    "10.0.0.1/33",
-    "10.0.0.1/08",
-    "fe80::1%eth0",
-    "10.0.0.1 }",
-    "10.0.0.1\n",
-    1,
-  ];
-  const ranges = [[22, 22], [20_000, 30_000], [20_001, 20_000], [15_000], ["15000", "15001"], 15_000];
-  const invalid = [
-    undefined,
-    {},
-    ...sources.map((source) => ({ ...rules, sources: [source] })),
-    ...ranges.map((range) => ({ ...rules, ports: [range] })),
-  ];
-  for (const to of invalid) expect(() => parse(to), JSON.stringify(to)).toThrow("bad firewall rules");
 });
 
 test("only an instance is paused, for a bounded time", () => {

@@ -26,7 +26,7 @@ test.each<[string, ImageDefinition, object | undefined]>([
   log.must({ type: "image.add", name: "app", version: 1, definition });
   const spec = makeInstanceSpec(1, { kind, system: image });
   log.must({ type: "instance.create", ...spec, nics: [], host: "peer-1" });
-  const host = makeHostView({ systems: [{ name: image, kind }] });
+  const host = makeHostView({ systems: [{ name: image, kind }], forwardsPorts: true });
 
   const plan = moveInstance(clusterViewOf(log, [host, host]), log.state.instances.get(spec.uuid) as Instance);
   const { preparation, move } = splitPreparation(plan.steps);

@@ -202,7 +202,7 @@ describe("a name in uses", () => {
       { instances: { db: APP, app: { ...APP, uses: ["db"] } } },
       "use variables such as { database: NAME, field: host }",
     ],
-    [{ instances: { db: APP, app: { ...naming("db"), nics: [{ link: "br0" }] } } }, "on no bridge"],
+    [{ instances: { db: APP, app: { ...naming("db"), nics: [{ link: "br0" }] } } }, "with its own network"],
     [{ instances: { app: naming("a b") } }, "a valid host name"],
     [{ instances: { app: { ...BOX, container_port: [80, 80] } } }, "different ones"],
     [{ instances: { db: APP, app: { ...APP, env: { A: { address: "db", field: "password" } } } } }, "field"],

@@ -47,7 +47,7 @@ describe("the rules level", () => {
       refusal: { kind: "upgrade_required", facts: { needs: "level 7", members: ["tnt2.public.i"] } },
     });
     log.must(upgrade("peer-2"));
-    expect(log.apply(RAISE).changes.map(({ topic }) => topic)).toEqual(["cluster"]);
+    expect(log.apply(RAISE).changes.map(({ topic }) => topic)).toEqual(["cluster", "members", "members"]);
     log.must({ type: "member.update", peer: "peer-2", software_version: "0.6.0" });
     expect([log.apply(RAISE).changes, log.state.level]).toEqual([[], SUPPORTED_LEVEL]);
   });

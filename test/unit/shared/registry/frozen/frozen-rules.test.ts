@@ -6,6 +6,7 @@ import { describe, expect, test } from "vitest";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { atSupportedLevel } from "#shared/registry/raise-copy.ts";
+import { ALL_UIDS } from "#shared/registry/records/member.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { stateHash } from "#shared/registry/state-hash.ts";
@@ -86,7 +87,7 @@ test.each(["0.1.0", "0.4.0", "0.5.0"])("a snapshot of %s keeps every record at t
   const stored = decodeState(fixture(`released-${version}.snapshot`));
   const raised = decodeState(encodeState(atSupportedLevel(stored)));
   expect(raised.level).toBe(SUPPORTED_LEVEL);
-  expect(raised.members).toEqual(stored.members);
+  expect(raised.members).toEqual(new Map(stored.members.values().map((one) => [one.peer, { ...one, directUpTo: ALL_UIDS }])));
   for (const { property } of COLLECTIONS)
     expect([...raised[property].keys()], property).toEqual(
       expect.arrayContaining([...stored[property].keys()]),
