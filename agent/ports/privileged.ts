@@ -215,7 +215,15 @@ export interface HostNetwork {
   readonly ended: EndedFlows;
 }
 
-/** Replaces the workloads' network, which lasts until a reboot. Null removes it. The output names the tunnel's implementation. */
+export interface TunnelState {
+  /** `kernel` or `wireguard-go`. Empty without a tunnel. */
+  readonly implementation: string;
+  /** Why the plan's tunnel could not be set up. Empty if it could. */
+  readonly fault: string;
+}
+export const NO_TUNNEL: TunnelState = { implementation: "", fault: "" };
+
+/** Replaces the workloads' network, which lasts until a reboot. Null removes it. */
 export interface NetworkRequest {
   readonly do: "network";
   readonly to: HostNetwork | null;
@@ -340,6 +348,7 @@ export interface PrivilegedResponse {
   /** Exit time in milliseconds since the epoch. */
   readonly at?: number;
   readonly output?: string;
+  readonly tunnel?: TunnelState;
   /** Journal cursor at the end of `output`. */
   readonly cursor?: string;
   /** Disk space used by the systemd unit's user. */

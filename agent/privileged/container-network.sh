@@ -79,7 +79,7 @@ createNetwork() {
 	local name
 	warnOfDroppingChains &
 	createLink
-	resolver=$(upstreamOf "$resolver" "$upstream")
+	resolver=$(upstreamOf "$resolver" "${upstream:-}")
 	hash dnsmasq 2>/dev/null || return 0
 	printf '%s\n' "$resolver" >/run/upstream
 	# A query for a name's IPv6 address gets an empty answer, instead of the outside's denial that the name exists.

@@ -14,7 +14,7 @@ export function networkIssues(context: IssueContext): DetectedIssue[] {
       ? []
       : [{ pair: [member, other].toSorted((a, b) => a.uid - b.uid), since, cause }];
   });
-  const pairs = Map.groupBy(blocked, ({ pair }) => pair.map(({ name }) => name).join(" and "));
+  const pairs = new Map(blocked.map((one) => [one.pair.map(({ name }) => name).join(" and "), one]));
   return [
     ...ofKind("firewall_failed").map(({ member: { name }, why, since }): DetectedIssue => ({
       kind: "firewall_failed",
@@ -42,21 +42,19 @@ export function networkIssues(context: IssueContext): DetectedIssue[] {
         on: hosts[0] ?? "",
       };
     }),
-    ...[...pairs].flatMap(([names, [{ pair = [], since = null, cause = "" } = {}]]): DetectedIssue[] => [
-      {
-        kind: "tunnel_blocked",
-        subject: names,
-        hosts: pair.map(({ name }) => name),
-        since,
-        summary: `Hosts ${names} cannot use the tunnel between them`,
-        meaning:
-          cause === "clear_text"
-            ? "Their workloads still talk outside it, without encryption."
-            : "Their replicas and instances cannot reach each other.",
-        remedy: "Let each reach the other's UDP port in your firewalls, as with this rule for ufw:",
-        command: `ufw allow ${pair[0]?.network?.tunnel?.port}/udp`,
-        on: pair[0]?.name ?? "",
-      },
-    ]),
+    ...[...pairs].map(([names, { pair, since, cause }]): DetectedIssue => ({
+      kind: "tunnel_blocked",
+      subject: names,
+      hosts: pair.map(({ name }) => name),
+      since,
+      summary: `Hosts ${names} cannot use the tunnel between them`,
+      meaning:
+        cause === "clear_text"
+          ? "Their workloads still talk outside it, without encryption."
+          : "Their replicas and instances cannot reach each other.",
+      remedy: "Let each reach the other's UDP port in your firewalls, as with this rule for ufw:",
+      command: `ufw allow ${pair[0]?.network?.tunnel?.port}/udp`,
+      on: pair[0]?.name ?? "",
+    })),
   ];
 }

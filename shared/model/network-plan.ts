@@ -28,7 +28,7 @@ export interface Tunnel {
 }
 
 /** A TCP port of the host that leads `to` a container's. A private one is only at the host's cluster address. */
-export interface ForwardedPort {
+interface ForwardedPort {
   readonly port: number;
   readonly to: number;
   readonly isPrivate: boolean;

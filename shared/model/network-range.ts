@@ -6,7 +6,7 @@ import { formatIpv4, subnetOf, type Subnet } from "#shared/lib/ip-address.ts";
 const RANGE_SIZE = 2 ** 20;
 const SLOT_SIZE = 1024;
 const SERVICE_SLOTS = 4;
-export const HOST_SUBNETS_MAX = RANGE_SIZE / SLOT_SIZE - SERVICE_SLOTS;
+const HOST_SUBNETS_MAX = RANGE_SIZE / SLOT_SIZE - SERVICE_SLOTS;
 
 /** Without the setting `workload_network`, a cluster takes the first of these that its hosts do not use. */
 const CANDIDATES = [

@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import type { Protocol } from "./network-plan.ts";
 
-export const PUBLISHED_PORTS_MAX = 64;
+const PUBLISHED_PORTS_MAX = 64;
 const PUBLICATION = /^(127\.0\.0\.1:(?=\d+:))?(?:(\d{1,5}):)?(\d{1,5})(?:\/([tT][cC][pP]|[uU][dD][pP]))?$/;
 
 export const Publish = Type.Array(

@@ -27,15 +27,15 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { familyOf, isLoopback } from "#shared/lib/ip-address.ts";
 import type { NetworkPlan } from "#shared/model/network-plan.ts";
-import { blockOf, chooseRange, overlap, subnetFor } from "#shared/model/network-range.ts";
-import { hasDatabases } from "#shared/registry/queries/databases.ts";
+import { blockOf, chooseRange, subnetFor } from "#shared/model/network-range.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
-import { clusterRangeOf } from "#shared/registry/queries/member-networks.ts";
+import { clusterRangeOf, memberWithKey } from "#shared/registry/queries/member-networks.ts";
 import { publishersOf } from "#shared/registry/queries/publications.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member, TunnelEndpoint } from "#shared/registry/records/member.ts";
 import { GROUP_NODES_TOPIC, SCALING_GROUPS_TOPIC, type Topic } from "#shared/registry/tables.ts";
 import { readMachineFacts, type MachineFacts } from "./machine-facts.ts";
+import { networkIssuesOf } from "./network-issues.ts";
 import { NO_MEMORY, readNetworkMemory } from "./network-memory.ts";
 import type { RootAccess } from "./root-access.ts";
 import type { TunnelKeys } from "./tunnel-key.ts";
@@ -110,14 +110,14 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   #nextRun = Promise.withResolvers<void>();
 
   constructor(deps: Deps, options: NetworkOptions) {
-    const { log, membership } = deps;
+    const { log, membership, registry } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#monitor = this.#stack.use(
       new TunnelMonitor({
         ...deps,
         plan: () => this.#applied ?? null,
-        isAlive: (key) => membership.isAlive(this.#ownersOfKeys().get(key) ?? ""),
+        isAlive: (key) => membership.isAlive(memberWithKey(registry.state, key)?.peer ?? ""),
         onPassed: (key, isNarrow) => this.#noteProbe(key, isNarrow),
       }),
     );
@@ -148,24 +148,14 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   }
 
   get issues(): readonly IssueObservation[] {
-    const [{ state }, plan] = [this.#deps.registry, this.#applied];
-    const blocked = plan?.tunnel?.peers.filter(({ key }) => this.#monitor.isBlocked(key)) ?? [];
-    const owners = blocked.length === 0 ? null : this.#ownersOfKeys();
-    const hasTraffic = state.members.size > 1 && (hasDatabases(state) || state.instances.size > 0);
-    const [failure, missing] = [
-      this.#failure?.why ?? this.#whyOverlapping() ?? this.#whyUnpublished(),
-      hasTraffic ? this.#whyNoTunnel() : null,
-    ];
-    return [
-      ...(failure === null ? [] : [{ kind: "firewall_failed", of: "", why: failure } as const]),
-      ...(missing === null ? [] : [{ kind: "tunnel_missing", of: "", why: missing } as const]),
-      ...blocked.map(({ key, isRouted }): IssueObservation => ({
-        kind: "tunnel_blocked",
-        of: owners?.get(key) ?? "",
-        why: "",
-        ...(!isRouted && { cause: "clear_text" }),
-      })),
-    ];
+    return networkIssuesOf({
+      state: this.#deps.registry.state,
+      plan: this.#applied ?? null,
+      machine: this.#machine,
+      failure: this.#failure?.why ?? null,
+      whyNoTunnel: this.#whyNoTunnel(),
+      isBlocked: (key) => this.#monitor.isBlocked(key),
+    });
   }
 
   /** Resolves once the rules are in force, have failed, or take too long. */
@@ -173,7 +163,9 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const { registry, membership, clock } = this.#deps;
     [this.#instances, this.#wasMember] = [instances, isMember];
     this.#memory = this.#stored = await readNetworkMemory(this.#options.file);
-    const changed = (): void => void (this.#applied && this.#changes.schedule());
+    const changed = (): void => {
+      if (this.#applied) this.#changes.schedule();
+    };
     this.#stack.use(registry.watch(TOPICS, () => this.#changes.schedule()));
     this.#stack.use(membership.onChange(changed));
     this.#stack.use(instances.onChange(changed));
@@ -206,7 +198,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const { address = "", services = {} } = attachments[uuid] ?? {};
     this.#memory = { ...this.#memory, attachments };
     await this.#settle();
-    if (this.#failure !== null) throw new Error(this.#failure.why);
+    if (this.#failure !== null && this.#applied === undefined) throw new Error(this.#failure.why);
     if (this.#applied?.containers.some((one) => one.address === address) !== true)
       throw new HostDelay("waiting for the rules of the container's network");
     const names = Object.entries(services).map(([used, to]) =>
@@ -232,7 +224,12 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   expose(port: number): Disposable {
     this.#exposed.add(port);
     this.refresh();
-    return { [Symbol.dispose]: () => void (this.#exposed.delete(port) && this.refresh()) };
+    return {
+      [Symbol.dispose]: () => {
+        this.#exposed.delete(port);
+        this.refresh();
+      },
+    };
   }
 
   async probe(peer: MemberId): Promise<TunnelProbe | null> {
@@ -311,8 +308,9 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const attachments = Object.entries(this.#memory.attachments).filter(
       ([uuid]) => here.has(uuid) || !this.#isCurrent,
     );
-    const keys = this.#ownersOfKeys();
-    const proven = this.#memory.proven.filter((key) => keys.has(key) || !this.#isCurrent);
+    const proven = this.#memory.proven.filter(
+      (key) => memberWithKey(registry.state, key) !== undefined || !this.#isCurrent,
+    );
     const memory = {
       ...this.#memory,
       range: this.#range(),
@@ -345,21 +343,24 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
 
   async #apply(before: NetworkPlan | null, signal: AbortSignal): Promise<void> {
     const [{ root, keys, clock, log }, { plan }, failure] = [this.#deps, this.#memory, this.#failure];
-    if (root === null || isDeepStrictEqual(plan, this.#applied)) return;
-    if (failure && isDeepStrictEqual(plan, failure.plan) && clock.monotonicMs() - failure.atMs < RETRY_MS)
+    const isSame = isDeepStrictEqual(plan, failure === null ? this.#applied : failure.plan);
+    if (root === null || (isSame && (failure === null || clock.monotonicMs() - failure.atMs < RETRY_MS)))
       return;
+    let why: string;
     try {
       const ended = plan && endedFlowsOf(before, plan, (address) => this.#isOnLostHost(address));
-      const to = plan && ended && { plan, ended, privateKey: keys.privateKey };
-      this.#implementation = await raceAbort(root.apply(to), signal);
-      [this.#applied, this.#failure] = [plan, null];
+      const tunnel = await raceAbort(
+        root.apply(plan && ended && { plan, ended, privateKey: keys.privateKey }),
+        signal,
+      );
+      [this.#applied, this.#implementation, why] = [plan, tunnel.implementation, tunnel.fault];
       this.#monitor.wake();
     } catch (err) {
       signal.throwIfAborted();
-      const [why = ""] = errorMessage(err).split("\n");
-      if (why !== failure?.why) log.warn({ err }, "cannot set up the workloads' network");
-      [this.#applied, this.#failure] = [undefined, { why, plan, atMs: clock.monotonicMs() }];
+      [this.#applied, why] = [undefined, errorMessage(err).split("\n")[0] || "the root helper failed"];
     }
+    if (why !== "" && why !== failure?.why) log.warn({ why }, "cannot set up the workloads' network");
+    this.#failure = why === "" ? null : { why, plan, atMs: clock.monotonicMs() };
   }
 
   async #store(): Promise<void> {
@@ -423,33 +424,6 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     if (this.#deps.root === null) return "the agent has no root helper";
     if (!this.#machine.hasFirewall) return "nft or ip is not installed";
     return this.#machine.hasWireguard ? null : "wg is not installed";
-  }
-
-  #whyOverlapping(): string | null {
-    const blocks = this.#applied ? [this.#applied.serviceBlock, ...this.#applied.subnets] : [];
-    // A wider route, such as a VPN's to all of 10.0.0.0/8, may leave the range free.
-    const routes = this.#machine?.routes.filter(({ size }) => size <= 2 ** 16) ?? [];
-    const used = blocks.find((block) => routes.some((route) => overlap(route, blockOf(block))));
-    return used === undefined
-      ? null
-      : `its own routes overlap ${used}; choose another range with the setting workload_network`;
-  }
-
-  #whyUnpublished(): string | null {
-    const taken = publishersOf(this.#deps.registry.state).find(
-      ({ publication: { protocol, port } }) =>
-        protocol === "tcp" && this.#machine?.listeningPorts.includes(port),
-    );
-    return taken === undefined
-      ? null
-      : `another program listens at port ${taken.publication.port}, which ${taken.name} publishes`;
-  }
-
-  #ownersOfKeys(): ReadonlyMap<string, MemberId> {
-    const members = [...this.#deps.registry.state.members.values()];
-    return new Map(
-      members.flatMap(({ peer, network }) => (network?.tunnel ? [[network.tunnel.key, peer] as const] : [])),
-    );
   }
 
   #isOnLostHost(address: string): boolean {

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
-import type { HostNetwork } from "#agent/ports/privileged.ts";
+import { NO_TUNNEL, type HostNetwork, type TunnelState } from "#agent/ports/privileged.ts";
 import * as text from "./literals.ts";
 import { MARKS, namesOf } from "./names.ts";
 import { routesOf, wireguardConfigOf } from "./routing.ts";
@@ -57,14 +57,14 @@ export function networkFilesOf(
 }
 
 /**
- * Hands a plan to keeper.sh, and waits until it is in force. Null makes it remove everything and exit. Resolves with
- * the tunnel's implementation, if there is one.
+ * Hands a plan to keeper.sh, and waits until it is in force. Null makes it remove everything and exit. Rejects unless
+ * the rules are in force.
  */
 export async function applyNetwork(
   to: HostNetwork | null,
   { directory, tag, start }: Keeper,
-): Promise<string> {
-  if (to === null && !existsSync(join(directory, "applied"))) return "";
+): Promise<TunnelState> {
+  if (to === null && !existsSync(join(directory, "applied"))) return NO_TUNNEL;
   const id = randomUUID();
   const [draft, result] = [join(directory, `draft-${id}`), join(directory, `result-${id}`)];
   const files = { ...(to && networkFilesOf(to, tag)), id };
@@ -83,8 +83,8 @@ export async function applyNetwork(
     if (performance.now() > deadlineMs) throw new Error("the service muster-network does not respond");
     await sleep(RESULT_POLL_MS);
   }
-  const [outcome = "", ...output] = (await readFile(result, "utf8")).trim().split("\n");
+  const [outcome = "", implementation = "", fault = ""] = (await readFile(result, "utf8")).trim().split("\n");
   await rm(result, { force: true });
-  if (outcome === "failed") throw new Error(output.join("\n"));
-  return output.join("");
+  if (outcome === "failed") throw new Error(fault);
+  return { implementation, fault };
 }

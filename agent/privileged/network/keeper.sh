@@ -160,19 +160,19 @@ hasTables() { nft "list chain inet $table input; list table ip $table; list tabl
 
 hasChanged() { [[ ! -e former/$1 || $(<"applied/$1") != "$(<"former/$1")" ]]; }
 
-# Carries out the parts of the plan in applied/ that differ from the one in former/.
+# Carries out the parts of the plan in applied/ that differ from the one in former/. Returns 3 if only the tunnel fails.
 applyPlan() {
 	local flow before=former/routes is_new=''
 	hash nft ip 2>/dev/null || fail "nft or ip is not installed; install the packages nftables and iproute2" || return
 	hasChanged variables && is_new=yes
 	[ -e $before ] || before=attempted-routes
-	[ -z "$is_new" ] || { passIptables && ensureReflector; } || return
-	{ ! hasChanged rules.nft || loadRules; } && ensureGuard || return
+	[ -z "$is_new" ] || { passIptables && ensureReflector; } || return 1
+	{ ! hasChanged rules.nft || loadRules; } && ensureGuard || return 1
 	local tunnel_status=0
-	if [ -n "$is_new" ] || hasChanged wireguard.conf; then ensureTunnel || tunnel_status=1; fi
+	if [ -n "$is_new" ] || hasChanged wireguard.conf; then ensureTunnel || tunnel_status=3; fi
 	if [ -n "$is_new" ] || hasChanged routes; then
 		# The dead ends are needed even if the tunnel has failed.
-		changeRoutes applied/routes $before || tunnel_status=1
+		changeRoutes applied/routes $before || tunnel_status=3
 		cp applied/routes attempted-routes
 	fi
 	while read -r -a flow; do conntrack --delete "${flow[@]}" >/dev/null 2>&1 || true; done <applied/flows
@@ -227,9 +227,13 @@ takePlan() {
 	mv taken applied
 	readPlan
 	has_failed=''
-	applyPlan 2>errors || outcome=failed has_failed=yes
-	if [ -z "$has_failed" ]; then echo "$implementation" >errors; fi
-	printf '%s\n%s\n' $outcome "$(<errors)" >result && mv result "result-$id"
+	applyPlan 2>errors
+	case $? in
+	0) : >errors ;;
+	3) has_failed=yes ;;
+	*) has_failed=yes outcome=failed ;;
+	esac
+	printf '%s\n' $outcome "$implementation" "$(<errors)" >result && mv result "result-$id"
 }
 
 exec 9<.
@@ -253,7 +257,7 @@ while [ "$directory" -ef . ]; do
 	[ ! -e next ] || takePlan
 	event=''
 	read -r -t $TICK_S -u 3 event
-	[ -e applied/variables ] && [ ! -e next ] || continue
+	[[ -e applied/variables && ! -e next ]] || continue
 	ensureGuard
 	if ((SECONDS - repaired_at >= REPAIR_EVERY_S)) || [[ -n $mtu && ! -e $IPV4/conf/$tunnel ]] ||
 		{ [[ $event == "delete table "* ]] && ! hasTables; }; then

@@ -21,7 +21,7 @@ export async function setNetwork({ to }: NetworkRequest): Promise<PrivilegedResp
     if (isActive(await stateOf(NETWORK_SERVICE))) return;
     await run("systemd-run", networkArguments(["/bin/bash", KEEPER_SCRIPT, DIRECTORY]));
   };
-  const output = await applyNetwork(to, { directory: DIRECTORY, tag: "", start });
+  const tunnel = await applyNetwork(to, { directory: DIRECTORY, tag: "", start });
   if (existsSync(FORMER_FIREWALL)) {
     await run("systemctl", ["stop", "muster-firewall.servic[e]"]);
     await run(
@@ -30,5 +30,5 @@ export async function setNetwork({ to }: NetworkRequest): Promise<PrivilegedResp
     );
     await rm(FORMER_FIREWALL, { recursive: true });
   }
-  return { output };
+  return { tunnel };
 }

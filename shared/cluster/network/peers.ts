@@ -32,7 +32,7 @@ export function linkOf(self: Member, other: Member, { level, hasTunnel, proven }
 /** What WireGuard adds to a packet, over IPv6. */
 const OVERHEAD = 80;
 /** Fits any path that carries IPv6. */
-export const SAFE_MTU = 1280 - OVERHEAD;
+const SAFE_MTU = 1280 - OVERHEAD;
 
 /** Returns the tunnel's MTU over a NIC. IPv6 inside it needs 1,280 bytes, even if the NIC must then fragment. */
 export function tunnelMtuOf(nicMtu: number, address: string): number {

@@ -1,4 +1,6 @@
+import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { rangeOf } from "#shared/model/network-range.ts";
+import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { membersByUid } from "./members.ts";
 
@@ -6,4 +8,11 @@ import { membersByUid } from "./members.ts";
 export function clusterRangeOf(state: Readonly<RegistryState>): string | null {
   const subnet = membersByUid(state).find(({ network }) => network !== undefined)?.network?.subnet;
   return subnet === undefined ? null : rangeOf(subnet);
+}
+
+const byKey = defineIndex(({ network }: Member) => [network?.tunnel?.key ?? null]);
+
+export function memberWithKey({ members }: Readonly<RegistryState>, key: string): Member | undefined {
+  const [member] = byKey(members).get(key);
+  return member;
 }

@@ -57,13 +57,11 @@ export function templateListOf(
 
 /** Maps each published port, such as `2222/tcp`, to its workload. A group has its ports also without an instance. */
 export function publishedPortsOf(state: State): ReadonlyMap<string, Pick<Publisher, "name" | "publication">> {
-  const ofGroups = state.scalingGroups
-    .values()
-    .flatMap((group) =>
-      parsePublish(templateListOf(state, group, "publish") as Publish).map((publication) => ({
-        name: group.name,
-        publication,
-      })),
-    );
+  const ofGroups = state.scalingGroups.values().flatMap((group) =>
+    parsePublish(templateListOf(state, group, "publish") as Publish).map((publication) => ({
+      name: group.name,
+      publication,
+    })),
+  );
   return new Map([...ofGroups, ...publishersOf(state)].map((one) => [hostPortOf(one.publication), one]));
 }

@@ -116,7 +116,9 @@ describe
       echo secret-4711 >&3; head -n 1 <&3 >${go}`;
       await lab.start([...one.enter, "bash", "-c", client]);
 
-      expect(await one.apply({ tunnel: tunnelTo(two) })).toMatch(/^(?:kernel|wireguard-go)$/);
+      expect((await one.apply({ tunnel: tunnelTo(two) })).implementation).toMatch(
+        /^(?:kernel|wireguard-go)$/,
+      );
       await two.apply({ tunnel: tunnelTo(one) });
       await one.run(`touch ${go}`);
       await expect.poll(() => readFile(go, "utf8"), HEALS).toBe("secret-4711\n");

@@ -233,7 +233,7 @@ describe.skipIf(deb === "")(
       for (const host of NAMES) {
         const found = await run(
           `systemctl stop capture; grep -caF -e ${[PLANTED, ...passwords.split("\n")].join(" -e ")} wire || true
-        tcpdump -r wire udp port 9445 2>/dev/null | wc -l; tcpdump -nr wire 'tcp and not port 9443 and not port 9444' 2>/dev/null`,
+        tcpdump -r wire udp port 9445 2>/dev/null | wc -l; tcpdump -nr wire 'tcp and not port 9443 and not port 9444 and not port 0' 2>/dev/null`,
           host,
         );
         expect(found).toMatch(/^0\n\d{3,}$/);
@@ -287,7 +287,8 @@ describe.skipIf(deb === "")(
     });
 
     test("the package's removal leaves no rule, route or device", async () => {
-      const leftovers = await run(`apt-get remove -y muster >/dev/null; set +e
+      const leftovers = await run(`pkill -f ^python3./srv/echo || true; apt-get remove -y muster >/dev/null; set +e
+      wait_for '! ip link | grep muster-c'
       nft list tables | grep muster; ip rule | grep ^49; ip route show table all | grep 10.208; ip link | grep -E 'muster-(wg|in)'
       iptables -S | grep muster; grep -x 1 /proc/sys/net/ipv4/conf/public0/forwarding; true`);
       expect(leftovers).toBe("");

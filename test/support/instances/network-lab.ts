@@ -8,6 +8,7 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 
 import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
+import type { TunnelState } from "#agent/ports/privileged.ts";
 import { applyNetwork, KEEPER_SCRIPT } from "#agent/privileged/network/apply.ts";
 import { gatewayOf, numberIn } from "#agent/privileged/network/literals.ts";
 import type { EndedFlows, NetworkPlan, TunnelPeer } from "#shared/model/network-plan.ts";
@@ -48,7 +49,7 @@ try:
     print(one.recv(99).decode().split("\n")[0])
 except OSError: print("none")`;
 
-export const NO_FLOWS: EndedFlows = { udp: [], all: [] };
+const NO_FLOWS: EndedFlows = { udp: [], all: [] };
 
 /** A network namespace, with a mount namespace for its own /run and /sys. */
 export class Machine {
@@ -110,7 +111,7 @@ export class LabHost extends Machine {
   }
 
   /** Applies an empty plan with these changes, or removes the network. */
-  apply(changes: Partial<NetworkPlan> | null, ended = NO_FLOWS): Promise<string> {
+  apply(changes: Partial<NetworkPlan> | null, ended = NO_FLOWS): Promise<TunnelState> {
     const plan: NetworkPlan = {
       address: this.address,
       subnet: this.subnet,

@@ -106,7 +106,12 @@ describe("defaults", () => {
       password: { scryptN: 32_768 },
       ganeti: { users: null, domainSecret: null },
       balancing: { threads: 0, ipv6: "new", trusted: [] },
-      network: { admitted: [], range: null, hasDirectDatabases: false, privateListeners: ["sentinel.listen", "database.health_listen"] },
+      network: {
+        admitted: [],
+        range: null,
+        hasDirectDatabases: false,
+        privateListeners: ["sentinel.listen", "database.health_listen"],
+      },
       senlin: { webhooksTo: [], deletesInUse: false },
       sentinel: {
         listen: [26_379, 8001].flatMap((port) => ["0.0.0.0", "::"].map((address) => ({ address, port }))),

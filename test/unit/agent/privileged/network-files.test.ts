@@ -37,7 +37,13 @@ const NETWORK: HostNetwork = {
         callers: [OTHER],
       },
     ],
-    services: [{ address: "10.208.0.2", proxy: { ports: [80], address: "10.0.0.1", port: 31_000 }, backends: ["10.208.20.2"] }],
+    services: [
+      {
+        address: "10.208.0.2",
+        proxy: { ports: [80], address: "10.0.0.1", port: 31_000 },
+        backends: ["10.208.20.2"],
+      },
+    ],
     published: [{ protocol: "udp", port: 53, to: 53, isLoopback: false, backends: ["10.208.16.2"] }],
     applicationPorts: [[15_000, 19_999]],
     programs: [{ uuid: "a", ports: [31_000] }],
@@ -77,5 +83,7 @@ test.each<[string, Partial<HostNetwork["plan"]>]>([
   ["route a public network to containers", { subnets: ["203.0.112.0/22"] }],
   ["take a whole private network", { serviceBlock: "10.0.0.0/8" }],
 ])("a plan cannot %s", (_what, change) => {
-  expect(() => networkFilesOf({ ...NETWORK, plan: { ...NETWORK.plan, ...change } }, "")).toThrow("invalid root helper request");
+  expect(() => networkFilesOf({ ...NETWORK, plan: { ...NETWORK.plan, ...change } }, "")).toThrow(
+    "invalid root helper request",
+  );
 });

@@ -21,7 +21,9 @@ test.each([
 ])("an image for %s is placed by its architecture", (architecture, result) => {
   const log = withHosts(1);
   log.must(addition(architecture));
-  const view = clusterViewOf(log, [makeHostView({ registryImages: [{ kind: "container" }], forwardsPorts: true })]);
+  const view = clusterViewOf(log, [
+    makeHostView({ registryImages: [{ kind: "container" }], forwardsPorts: true }),
+  ]);
   const spec = makeInstanceSpec(1, { kind: "container", system: "shop+1" });
   expect(
     allocate(view, [{ ...spec, diskTemplate: "diskless", nics: [] }], { ignorePolicy: true }),

@@ -216,14 +216,12 @@ function specsOf(isVm: boolean): fc.Arbitrary<InstanceSpec> {
     .map(([list, rest]) => throughJson({ image: isVm ? "os" : "app", disks: list, ...rest }) as InstanceSpec)
     .filter(({ disk_template, disk_format }) => disk_template !== "plain" || disk_format !== "qcow2");
 }
-const containerSpecs = fc
-  .tuple(specsOf(false), some(CONTAINER_FIELDS))
-  .map(([spec, own]) => ({
-    ...spec,
-    image: "box",
-    ...own,
-    ...((own.container_port || own.aliases) && { nics: [] }),
-  }));
+const containerSpecs = fc.tuple(specsOf(false), some(CONTAINER_FIELDS)).map(([spec, own]) => ({
+  ...spec,
+  image: "box",
+  ...own,
+  ...((own.container_port || own.aliases) && { nics: [] }),
+}));
 const specsOfGaneti = fc.oneof(specsOf(false), specsOf(true));
 const specs = fc.oneof(specsOf(false), specsOf(true), containerSpecs);
 

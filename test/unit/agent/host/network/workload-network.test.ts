@@ -8,7 +8,7 @@ import type { RootAccess } from "#agent/host/network/root-access.ts";
 import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
 import { WorkloadNetwork } from "#agent/host/network/workload-network.ts";
 import { hasNetworkTools } from "#agent/host/programs/container-runtimes.ts";
-import type { NetworkPlan } from "#agent/ports/privileged.ts";
+import { NO_TUNNEL, type NetworkPlan } from "#agent/ports/privileged.ts";
 import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -28,7 +28,7 @@ beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-network-"));
   clock = new FakeClock();
   plans = [];
-  apply = async (to) => (plans.push(to?.plan ?? null), "");
+  apply = async (to) => (plans.push(to?.plan ?? null), NO_TUNNEL);
 });
 afterEach(() => rm(directory, { recursive: true }));
 
@@ -134,6 +134,18 @@ describe.skipIf(!hasNetworkTools())("a host's network", () => {
     let isStarted = false;
     void network.start(INSTANCES, { isMember: true }).then(() => (isStarted = true));
     await expect.poll(async () => (await clock.advance(1000), isStarted)).toBe(true);
+  });
+
+  test("starts containers although the tunnel fails, and is an issue until that works", async () => {
+    const [working, [log, instance]] = [apply, withContainer()];
+    apply = async () => ({ implementation: "", fault: "this kernel has no WireGuard" });
+    await using network = open(log);
+    const reasons = () => network.issues.flatMap(({ kind, why }) => (kind === "firewall_failed" ? why : []));
+    await network.start(INSTANCES, { isMember: true });
+    await network.attach(instance, { port: 15_000 });
+    expect(reasons()).toEqual(["this kernel has no WireGuard"]);
+    apply = working;
+    await expect.poll(async () => (await clock.advance(5000), reasons())).toEqual([]);
   });
 
   test("starts no container without its rules, and is an issue until a retry succeeds", async () => {

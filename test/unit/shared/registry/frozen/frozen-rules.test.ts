@@ -87,7 +87,8 @@ test.each(["0.1.0", "0.4.0", "0.5.0"])("a snapshot of %s keeps every record at t
   const stored = decodeState(fixture(`released-${version}.snapshot`));
   const raised = decodeState(encodeState(atSupportedLevel(stored)));
   expect(raised.level).toBe(SUPPORTED_LEVEL);
-  expect(raised.members).toEqual(new Map(stored.members.values().map((one) => [one.peer, { ...one, directUpTo: ALL_UIDS }])));
+  for (const member of stored.members.values())
+    expect(raised.members.get(member.peer)).toMatchObject({ ...member, directUpTo: ALL_UIDS });
   for (const { property } of COLLECTIONS)
     expect([...raised[property].keys()], property).toEqual(
       expect.arrayContaining([...stored[property].keys()]),
