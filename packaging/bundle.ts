@@ -226,7 +226,7 @@ export async function bundle(
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   for (const name of [
     "fence-units.sh",
-    "network/keeper.sh",
+    "network/reconciler.sh",
     "container.sh",
     "container-network.sh",
     "definition.sh",

@@ -55,8 +55,8 @@ upstreamOf() {
 	sed -E "s/^(\s*nameserver\s+)(127\.[0-9.]+|0\.0\.0\.0)\b/\1$gateway/" <<<"$text"
 }
 
-# Starts dnsmasq, which answers the names of /run/hosts, and passes others to the servers of /run/upstream. As under
-# Docker it has another port than 53, which stays free for the container. Returns once queries would be answered.
+# Starts dnsmasq, which resolves the names of /run/hosts, and passes others to the servers of /run/upstream. As under
+# Docker it has another port than 53, which stays free for the container. Returns once queries would get a response.
 startNameServer() {
 	nsenter --net=/run/network nft "table ip names { chain output { type nat hook output priority -100;
 		ip daddr $NAME_SERVER meta l4proto { tcp, udp } th dport 53 dnat to $NAME_SERVER:$NAME_SERVER_PORT; }; }" &
@@ -82,7 +82,7 @@ createNetwork() {
 	resolver=$(upstreamOf "$resolver" "${upstream:-}")
 	hash dnsmasq 2>/dev/null || return 0
 	printf '%s\n' "$resolver" >/run/upstream
-	# A query for a name's IPv6 address gets an empty answer, instead of the outside's denial that the name exists.
+	# A query for a name's IPv6 address gets an empty response, instead of the outside's denial that the name exists.
 	local_names=()
 	for name in $MUSTER_HOSTS; do [[ $name == *:* || $name =~ ^[0-9.]+$ ]] || local_names+=("--local=/$name/"); done
 	startNameServer

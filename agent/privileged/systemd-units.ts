@@ -458,7 +458,7 @@ export function fenceArguments(directory: string): readonly string[] {
 
 export const NETWORK_SERVICE = serviceOf("network");
 
-/** Returns the systemd-run arguments for network/keeper.sh. It stops after the workloads, which use its tunnel. */
+/** Returns the systemd-run arguments for network/reconciler.sh. It stops after the workloads, which use its tunnel. */
 export function networkArguments(command: readonly string[]): readonly string[] {
   const properties = [
     "NoNewPrivileges=yes",

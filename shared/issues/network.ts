@@ -7,7 +7,7 @@ export function networkIssues(context: IssueContext): DetectedIssue[] {
   const reported = membersByUid(context.registry).flatMap((member) =>
     hostIssuesAt(context, member.peer).map((issue) => ({ member, ...issue })),
   );
-  const ofKind = (wanted: string) => reported.filter(({ kind }) => kind === wanted);
+  const ofKind = (desired: string) => reported.filter(({ kind }) => kind === desired);
   const blocked = ofKind("tunnel_blocked").flatMap(({ member, of, since, cause }) => {
     const other = context.registry.members.get(of);
     return other === undefined

@@ -95,7 +95,7 @@ async function measurePackage(report: Report, name: string, archive: string, deb
     `${apply({ instances: { client: { ...box(9003), host: "h1", uses: ["near", "far"] } } })}; ${until(9003)}`,
   );
   const addressOf = (target: string): string =>
-    `$(awk '$2 == "${target}" { print $1 }' /proc/${pidOf(9003)}/root/etc/hosts)`;
+    `$(awk '$2 == "${target}" { print $1 }' <(muster instances exec client -- cat /etc/hosts </dev/null))`;
   reportCalls(
     report,
     `${name}, one host`,

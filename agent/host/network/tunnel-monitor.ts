@@ -7,7 +7,7 @@ import { gatewayOf } from "#shared/model/network-range.ts";
 import { TunnelProbes } from "./tunnel-probes.ts";
 
 const PROBE_EVERY_MS = { working: 15_000, failing: 1000 };
-/** WireGuard repeats a lost handshake after 5 s, and a restarted agent answers no probe for a moment. */
+/** WireGuard repeats a lost handshake after 5 s, and a restarted agent echoes no probe for a moment. */
 const BLOCKED_AFTER_MS = 12_000;
 /** Limits a burst of datagrams to what a socket's buffer holds. */
 const PROBES_AT_ONCE = 32;

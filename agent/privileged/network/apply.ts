@@ -11,20 +11,20 @@ import { MARKS, namesOf } from "./names.ts";
 import { routesOf, wireguardConfigOf } from "./routing.ts";
 import { isForwarding, PROGRAM_GUARD, rulesetOf } from "./ruleset.ts";
 
-export const KEEPER_SCRIPT = fileURLToPath(new URL("./keeper.sh", import.meta.url));
+export const RECONCILER_SCRIPT = fileURLToPath(new URL("./reconciler.sh", import.meta.url));
 const RESULT_MS_MAX = 30_000;
 const RESULT_POLL_MS = 4;
 
-export interface Keeper {
+export interface Reconciler {
   /** A directory that only root can write. */
   readonly directory: string;
   /** See `namesOf`. */
   readonly tag: string;
-  /** Starts keeper.sh, unless it is about to run anyway. */
+  /** Starts reconciler.sh, unless it is about to run anyway. */
   readonly start: () => Promise<void>;
 }
 
-/** Returns the files that keeper.sh reads. Throws if a value is invalid. */
+/** Returns the files that reconciler.sh reads. Throws if a value is invalid. */
 export function networkFilesOf(
   { plan, privateKey, ended }: HostNetwork,
   tag: string,
@@ -57,12 +57,12 @@ export function networkFilesOf(
 }
 
 /**
- * Hands a plan to keeper.sh, and waits until it is in force. Null makes it remove everything and exit. Rejects unless
+ * Hands a plan to reconciler.sh, and waits until it is in force. Null makes it remove everything and exit. Rejects unless
  * the rules are in force.
  */
 export async function applyNetwork(
   to: HostNetwork | null,
-  { directory, tag, start }: Keeper,
+  { directory, tag, start }: Reconciler,
 ): Promise<TunnelState> {
   if (to === null && !existsSync(join(directory, "applied"))) return NO_TUNNEL;
   const id = randomUUID();
@@ -74,7 +74,7 @@ export async function applyNetwork(
   );
   await rm(join(directory, "next"), { recursive: true, force: true });
   await rename(draft, join(directory, "next"));
-  // Opening the pipe fails if no keeper reads it. A new one looks for a plan by itself.
+  // Opening the pipe fails if no reconciler reads it. A new one looks for a plan by itself.
   await writeFile(join(directory, "wake"), "plan\n", {
     flag: constants.O_WRONLY | constants.O_NONBLOCK,
   }).catch(start);

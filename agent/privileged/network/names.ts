@@ -24,7 +24,7 @@ export function namesOf(tag: string): NetworkNames {
 
 /** Bits of a packet's mark. Docker, Kubernetes, Tailscale and ufw use others. */
 export const MARKS = {
-  /** The table has seen the packet. Without the bit, the guard in keeper.sh drops it. */
+  /** The table has seen the packet. Without the bit, the guard in reconciler.sh drops it. */
   checked: "0x01000000",
   /** The packet's connection came through the tunnel, so its replies return there. */
   tunnel: "0x02000000",

@@ -34,7 +34,7 @@ export function wireguardConfigOf({ port, peers }: Tunnel, privateKey: string): 
   return `${[own, ...sections].flat().join("\n")}\n`;
 }
 
-/** Returns lines such as `-4 route DESTINATION …`, which keeper.sh adds, and deletes once a plan lacks them. */
+/** Returns lines such as `-4 route DESTINATION …`, which reconciler.sh adds, and deletes once a plan lacks them. */
 export function routesOf(plan: NetworkPlan, names: NetworkNames): readonly string[] {
   const { subnet, subnets, serviceBlock, tunnel } = plan;
   // Without a better route, a packet must not leave through the default one.

@@ -325,7 +325,7 @@ function reflectingChains(plan: NetworkPlan, { reflector }: NetworkNames): Chain
 /** Matches a new connection of a workload's unit. The load balancer is the one unit that calls all applications. */
 const FROM_PROGRAM = `meta skuid ${UNIT_USERS.first}-${UNIT_USERS.last} meta skuid != ${userOf("balancer-host")} ct state new`;
 
-/** The rule for programs in the guard of keeper.sh. */
+/** The rule for programs in the guard of reconciler.sh. */
 export const PROGRAM_GUARD = `${FROM_PROGRAM} meta mark & ${MARKS.checked} == 0 drop`;
 
 function programChains(): Chains {

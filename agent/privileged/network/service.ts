@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import type { NetworkRequest, PrivilegedResponse } from "#agent/ports/privileged.ts";
 import { NETWORK_SERVICE, networkArguments, toolArguments } from "#agent/privileged/systemd-units.ts";
 import { isActive, stateOf } from "#agent/privileged/unit-state.ts";
-import { applyNetwork, KEEPER_SCRIPT } from "./apply.ts";
+import { applyNetwork, RECONCILER_SCRIPT } from "./apply.ts";
 
 const run = promisify(execFile);
 
@@ -19,7 +19,7 @@ const FORMER_FIREWALL = "/run/muster-firewall";
 export async function setNetwork({ to }: NetworkRequest): Promise<PrivilegedResponse> {
   const start = async (): Promise<void> => {
     if (isActive(await stateOf(NETWORK_SERVICE))) return;
-    await run("systemd-run", networkArguments(["/bin/bash", KEEPER_SCRIPT, DIRECTORY]));
+    await run("systemd-run", networkArguments(["/bin/bash", RECONCILER_SCRIPT, DIRECTORY]));
   };
   const tunnel = await applyNetwork(to, { directory: DIRECTORY, tag: "", start });
   if (existsSync(FORMER_FIREWALL)) {

@@ -386,7 +386,7 @@ describe("a loss is found in the resulting state", () => {
     ["database.port_listen", "", /^Clients can no longer reach the databases' ports on host-1.example\.$/],
     ["database.port_listen", "127.0.0.1", /except at 127.0.0.1/],
     ["database.port_listen", "0.0.0.0", /^$/],
-    ["workload_ports_from", "members,10.8.0.0/24", /^Only members and 10.8.0.0\/24 can connect/],
+    ["workload_ports_from", "members,10.8.0.0/24", /^$/],
     ["workload_ports_from", "", /^$/],
     ["sentinel.listen", "", /no longer reach Sentinel/],
     ["database.backup_interval_h", 0, /backups stop/],

@@ -9,7 +9,7 @@ import type { NetworkPlan, PlannedContainer, Tunnel, TunnelPeer } from "#shared/
 import { netnsSkipReason } from "#test/faults/netns/requirements.ts";
 import { NetworkLab, type LabHost } from "#test/support/instances/network-lab.ts";
 
-// Runs the keeper and the containers' script with real rules. Two hosts and a stranger share one public network.
+// Runs the reconciler and the containers' script with real rules. Two hosts and a stranger share one public network.
 
 const TOOLS = [
   "nft",
@@ -323,7 +323,9 @@ describe
       ]);
     });
 
-    test("fails closed when the rules are flushed, heals, and outlasts its keeper", async ({ expect }) => {
+    test("fails closed when the rules are flushed, heals, and outlasts its reconciler", async ({
+      expect,
+    }) => {
       using lab = new NetworkLab();
       const { one, two, stranger, front } = await twoApplications(lab);
       await one.serve("one", 7777, 20_000);
@@ -333,7 +335,7 @@ describe
           front.call(one.address, 7777),
           stranger.call(one.address, 20_000),
         ]);
-      one.keeper?.kill("SIGSTOP");
+      one.reconciler?.kill("SIGSTOP");
       await one.run("nft flush ruleset");
       expect([...(await forbidden()), await front.call(SERVICE, 80)]).toEqual([
         "none",
@@ -341,17 +343,17 @@ describe
         "none",
         "none",
       ]);
-      one.keeper?.kill("SIGCONT");
+      one.reconciler?.kill("SIGCONT");
       await expect.poll(() => front.call(SERVICE, 80), HEALS).toBe(`remote 80 ${FRONT}`);
 
-      process.kill(-(one.keeper?.pid ?? Number.NaN), "SIGKILL");
+      process.kill(-(one.reconciler?.pid ?? Number.NaN), "SIGKILL");
       await expect.poll(() => one.run("nft list tables")).not.toContain("guard");
       expect(await forbidden()).toEqual(["none", "none", "none"]);
-      // The userspace tunnel has ended with the keeper, and the kernel's has not.
+      // The userspace tunnel has ended with the reconciler, and the kernel's has not.
       expect(await one.run(`ip route get ${two.address} ipproto tcp dport 20000 2>&1 || true`)).not.toContain(
         "eth0",
       );
-      await one.startKeeper();
+      await one.startReconciler();
       await expect.poll(() => front.call(SERVICE, 80), HEALS).toBe(`remote 80 ${FRONT}`);
     });
 
@@ -369,10 +371,10 @@ describe
       await Promise.all([inner.serve("inner", 80), stranger.serve("outside", 80)]);
       const routed = () => Promise.all([stranger.call("10.1.0.2", 80), inner.call(stranger.address, 80)]);
       await expect.poll(() => one.run("cat /proc/sys/net/ipv4/conf/vpn/forwarding"), HEALS).toBe("1");
-      one.keeper?.kill("SIGSTOP");
+      one.reconciler?.kill("SIGSTOP");
       await one.run("nft flush ruleset");
       expect(await routed()).toEqual(["none", "none"]);
-      one.keeper?.kill("SIGCONT");
+      one.reconciler?.kill("SIGCONT");
       await one.run("echo 1 >/proc/sys/net/ipv4/ip_forward");
       await expect.poll(routed, HEALS).toEqual(["inner 80 203.0.113.9", "outside 80 10.1.0.2"]);
 

@@ -5,9 +5,10 @@ import { basename, join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { makeRootArchive } from "#test/support/instances/container-image.ts";
+import { printed } from "#test/support/manual/doc-commands.ts";
 
 import { DebianVm, debianVmSkipReason, GATEWAY_ADDRESS, VM_ADDRESS } from "./debian-vm.ts";
-import { uncompressedPackage } from "./package-setup.ts";
+import { ROOT, uncompressedPackage } from "./package-setup.ts";
 
 // Runs a container with a port in VMs with Debian's own kernel, AppArmor, ufw and Docker. The hosts of the other package
 // tests share this machine's kernel, and so its modules and its security module.
@@ -58,7 +59,7 @@ function foreignRules(saved: string): Record<string, string[]> {
   for (const line of saved.split("\n")) {
     if (line.startsWith("*")) table = line.slice(1);
     const [, chain] = /^(?::|-A )(\S+)/.exec(line) ?? [];
-    if (chain === undefined || line.includes("musterveth+")) continue;
+    if (chain === undefined || line.includes("muster-+")) continue;
     const rules = (chains[`${table} ${chain}`] ??= []);
     rules.push(line.replace(/ \[\d+:\d+\]$/, ""));
     if (/^(INPUT|OUTPUT|FORWARD|PREROUTING|POSTROUTING)$/.test(chain)) rules.sort();
@@ -101,7 +102,7 @@ describe.skipIf(SKIP_REASON !== null).each([
     await expectDockerContainer();
     const saved = await vm.run("iptables-save");
     expect(foreignRules(saved)).toEqual(rules);
-    expect(saved.match(/^.*musterveth\+.*$/gm)).toHaveLength(4);
+    expect(saved.match(/^.*muster-\+.*$/gm)).toHaveLength(4);
   }
 
   beforeAll(async () => {
@@ -156,5 +157,28 @@ describe.skipIf(SKIP_REASON !== null).each([
       await vm.run("systemctl enable --now containerd.service docker.socket docker.service");
     }
     await expectBothContainers();
+  });
+
+  test("reaches a second host through the kernel's WireGuard, also after a boot", async () => {
+    await using directory = await mkdtempDisposable(join(tmpdir(), "muster-gateway-"));
+    const muster = `${process.execPath} ${join(ROOT, "agent/muster.js")}`;
+    const socket = `unix:${directory.path}/api.sock`;
+    await vm.run(printed("NETWORKS", "ufw allow"));
+    const [token] = /muster1\.\S+/.exec(await vm.run("muster token create")) ?? [];
+    await vm.runOnGateway(`${muster} agent --data-dir ${directory.path}/data --name gateway \\
+      --api-listen https://${GATEWAY_ADDRESS}:9443 --api-listen ${socket} &>/dev/null &`);
+    await vi.waitFor(() => vm.runOnGateway(`${muster} join ${token} --url ${socket}`), EMULATED);
+    await vm.run(`cd /srv; printf '\\n    publish: ["2222:80"]\\n' >>web.yaml; muster apply -f web.yaml`);
+    const expectTunnel = async (): Promise<void> => {
+      const request = `curl -sSf --noproxy '*' -m 10 ${GATEWAY_ADDRESS}:2222`;
+      expect(await vi.waitFor(() => vm.runOnGateway(request), EMULATED)).toBe("muster");
+      await vi.waitFor(
+        () => vm.run("(muster doctor || true) | grep 'WireGuard (kernel) works to gateway'"),
+        EMULATED,
+      );
+    };
+    await expectTunnel();
+    await vm.reboot();
+    await expectTunnel();
   });
 });

@@ -162,7 +162,7 @@ describe.skipIf(deb === "")(
       expect(await run(`${SCAN} -p- ${HOSTS} | open_ports`, "outside")).toBe(
         onAll(["2222/tcp", "8080/tcp", "9443/tcp", "9444/tcp"]),
       );
-      // A UDP port that stays silent cannot be told from a closed one, whose replies the kernel limits. So ask the hosts.
+      // A UDP port that stays silent looks like a closed one, whose replies the kernel limits. So ask the hosts.
       for (const host of NAMES)
         expect(
           await run(
@@ -287,7 +287,8 @@ describe.skipIf(deb === "")(
     });
 
     test("the package's removal leaves no rule, route or device", async () => {
-      const leftovers = await run(`pkill -f ^python3./srv/echo || true; apt-get remove -y muster >/dev/null; set +e
+      const leftovers =
+        await run(`pkill -f ^python3./srv/echo || true; apt-get remove -y muster >/dev/null; set +e
       wait_for '! ip link | grep muster-c'
       nft list tables | grep muster; ip rule | grep ^49; ip route show table all | grep 10.208; ip link | grep -E 'muster-(wg|in)'
       iptables -S | grep muster; grep -x 1 /proc/sys/net/ipv4/conf/public0/forwarding; true`);

@@ -429,7 +429,7 @@ export class GroupWorld {
     );
     const incomingImages = this.unpacking.has(peer) ? [] : [{ image: "box", why: "" }];
     const view = makeHostView(
-      { instances, incomingImages, systems: IMAGES, balancer: "0.0.0.0" },
+      { instances, incomingImages, systems: IMAGES, balancer: "0.0.0.0", forwardsPorts: true },
       { memory: this.#options.memory },
     );
     const { facts } = view.report ?? {};

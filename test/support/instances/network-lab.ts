@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 
 import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
 import type { TunnelState } from "#agent/ports/privileged.ts";
-import { applyNetwork, KEEPER_SCRIPT } from "#agent/privileged/network/apply.ts";
+import { applyNetwork, RECONCILER_SCRIPT } from "#agent/privileged/network/apply.ts";
 import { gatewayOf, numberIn } from "#agent/privileged/network/literals.ts";
 import type { EndedFlows, NetworkPlan, TunnelPeer } from "#shared/model/network-plan.ts";
 
@@ -88,7 +88,7 @@ export class LabHost extends Machine {
   readonly subnet: string;
   readonly #lab: NetworkLab;
   readonly #keys = tunnelKeysOf(randomBytes(32));
-  keeper: ChildProcess | null = null;
+  reconciler: ChildProcess | null = null;
 
   constructor(lab: NetworkLab, pid: number, n: number) {
     super(lab, pid);
@@ -101,9 +101,9 @@ export class LabHost extends Machine {
     return { key: this.#keys.publicKey, address, subnet, port: 9445, isRouted: true, mtu: 1420, ...changes };
   }
 
-  async startKeeper(): Promise<void> {
-    this.keeper = this.#lab.spawn([...this.enter, "bash", KEEPER_SCRIPT, this.#directory]);
-    await once(this.keeper, "spawn");
+  async startReconciler(): Promise<void> {
+    this.reconciler = this.#lab.spawn([...this.enter, "bash", RECONCILER_SCRIPT, this.#directory]);
+    await once(this.reconciler, "spawn");
   }
 
   get #directory(): string {
@@ -133,7 +133,7 @@ export class LabHost extends Machine {
       ...changes,
     };
     const to = changes && { plan, ended, privateKey: this.#keys.privateKey };
-    return applyNetwork(to, { directory: this.#directory, tag: "", start: () => this.startKeeper() });
+    return applyNetwork(to, { directory: this.#directory, tag: "", start: () => this.startReconciler() });
   }
 
   /** Runs the script that gives a container its network. The result also has the container's /etc/resolv.conf. */

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Keeps the workloads' network of this host as the last plan describes it, also while the agent is down.
-# Usage: keeper.sh DIRECTORY [remove]. apply.ts puts a plan into DIRECTORY/next, and writes to the pipe DIRECTORY/wake.
+# Usage: reconciler.sh DIRECTORY [remove]. apply.ts puts a plan into DIRECTORY/next, and writes to the pipe DIRECTORY/wake.
 #
 # Two tables make the rules fail closed. The plan's table outlives this process. The guard belongs to a resident nft, so
 # `nft flush ruleset` skips it; it drops the packets that the plan's table should have seen, and has not.
@@ -103,7 +103,7 @@ ensureGuard() {
 	findNics
 	local routing="chain routing { type filter hook forward priority 11; $no_router }"
 	[[ $# != 0 || $routing != "$guard" || -z ${NFT_PID:-} ]] || return 0
-	# This copy outlives the keeper.
+	# This copy outlives the reconciler.
 	nft "add table ip ${table}_routing; delete table ip ${table}_routing; table ip ${table}_routing { $routing; }" || return
 	cat >guard.nft <<-END
 		add table inet ${table}_guard { flags owner; }
@@ -249,7 +249,7 @@ if [ -e applied/variables ] && [ ! -e next ]; then
 	rm -rf former
 	applyPlan && has_failed=''
 fi
-# This keeper's own transactions delete the table too, and `repair` then finds it in place.
+# This reconciler's own transactions delete the table too, and `repair` then finds it in place.
 nft monitor tables 3>&- 9>&- 2>/dev/null > >(exec grep --line-buffered '^delete table' >&3 9>&-) &
 
 repaired_at=$SECONDS
