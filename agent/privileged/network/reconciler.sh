@@ -89,7 +89,7 @@ findNics() {
 		nic=${path##*/}
 		[[ $nic != @(all|default|lo|muster*) && $nic =~ ^[[:alnum:]_.@+-]+$ ]] || continue
 		# A NIC that was turned on for earlier containers stays guarded.
-		[ -n "$forwards" ] || { read -r is_on <"$path/forwarding" && [ "$is_on" = 1 ] && [ -e forwarded ]; } || continue
+		[ -n "$forwards" ] || { read -r is_on <"$path/forwarding" && [ "$is_on" = 1 ] && [ -n "$has_forwarded" ]; } || continue
 		nics+=("$nic")
 		no_router+="iifname \"$nic\" oifname != \"$nic\" drop;"
 	done
@@ -133,7 +133,7 @@ ensureGuard() {
 	done
 	[[ -z $output && -n $line ]] || fail "nft refused the rules, which need Linux 5.12 and nftables 1.0:${output:0:300}" || return
 	guard=$routing
-	[ ${#nics[@]} = 0 ] || { : >forwarded && echo 0 >$IPV4/conf/default/forwarding; }
+	[ ${#nics[@]} = 0 ] || { : >forwarded && has_forwarded=yes && echo 0 >$IPV4/conf/default/forwarding; }
 	for nic in "${nics[@]}"; do { echo 1 >"$IPV4/conf/$nic/forwarding"; } 2>/dev/null || true; done # It may have vanished.
 }
 
@@ -238,7 +238,8 @@ takePlan() {
 
 exec 9<.
 flock --wait 10 9 || exit 0
-routes='' has_failed=yes
+routes='' has_failed=yes has_forwarded=''
+[ ! -e forwarded ] || has_forwarded=yes
 [ ! -e applied/variables ] || readPlan
 [ "${2:-}" != remove ] || { removeAll; exit; }
 : >>attempted-routes

@@ -4,6 +4,7 @@ import { copyFile, mkdir, mkdtemp, readdir, readlink, rm, writeFile } from "node
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 
+import { applyNetwork } from "#agent/privileged/network/apply.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { call, type ApiResponse, type CallOptions } from "#test/support/clients/http-client.ts";
@@ -361,10 +362,17 @@ export class TestFleet implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.agents.map((agent) => agent.stop("SIGKILL")));
+    await Promise.all(this.agents.map(({ dataDir }) => removeNetworkOf(dataDir)));
     await killProcessesUnder(this.root);
     this.net[Symbol.dispose]();
     await rm(this.root, { recursive: true, force: true });
   }
+}
+
+/** The rules of an agent that runs as root would otherwise stay on this machine. */
+async function removeNetworkOf(dataDir: string): Promise<void> {
+  const start = () => Promise.reject(new Error("the test has killed the reconciler"));
+  await applyNetwork(null, { directory: join(dataDir, "network"), tag: "", start }).catch(() => {});
 }
 
 /** Returns the processes whose working directory is under `root`, such as an agent's databases. */
