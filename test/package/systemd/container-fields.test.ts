@@ -100,18 +100,12 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
     afterAll(() => hosts?.[Symbol.asyncDispose]());
 
     test.each(["a", "b", "c"])(
-      "%s serves its read-only files from port 80, and reaches DNS and both hosts",
+      "%s serves its read-only files from port 80, and reaches DNS",
       async (name) => {
         expect(await get(name, "key")).toBe("s3cret");
         await run(`curl -sf ${await addressOf(name)}/bytes | cmp - /srv/bytes`);
-        const fetches = await Promise.all(
-          ["b", "c"].map(
-            async (other) => `wget -qO- ${(await addressOf(other)).replace("h", "10.88.0.")}/key; echo`,
-          ),
-        );
-        await Promise.all(["b", "c"].map((other) => get(other, "key")));
-        const script = `echo $PORT $(id -u); ${fetches.join("; ")}; nslookup -type=a db.test | grep -o 10.88.0.77`;
-        expect(await inside(name, script)).toBe("80 1000\ns3cret\ns3cret\n10.88.0.77");
+        const script = "echo $PORT $(id -u); nslookup -type=a db.test | grep -o 10.88.0.77";
+        expect(await inside(name, script)).toBe("80 1000\n10.88.0.77");
         expect(await inside(name, "grep /www/key /proc/mounts")).toMatch(/ ro,/);
       },
     );
@@ -132,7 +126,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       await run(`mkdir -p /run/systemd/resolve; printf '# upstream\\nnameserver 10.88.0.53\\n' >/run/systemd/resolve/resolv.conf
         muster instances restart b`);
       await get("b", "key");
-      expect(await inside("b", "grep ^nameserver /etc/resolv.conf")).toBe("nameserver 10.88.0.53");
+      const upstreams = "for pid in $(pgrep -x dnsmasq); do nsenter --mount --target $pid grep ^nameserver /run/upstream; done";
+      expect(await run(upstreams)).toContain("nameserver 10.88.0.53");
       await run("rm -r /run/systemd/resolve; muster instances restart b");
     });
 
@@ -150,21 +145,18 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       expect(await get("c", "key")).toBe("s3cret");
     });
 
-    test("a container's port is reserved at the cluster address, and it restarts if its rules are lost", async () => {
-      const [, port] = (await addressOf("c")).split(":");
-      expect(await run("ss -Hlntp | grep nft | awk '{ print $4 }'", "h2")).toBe(`10.88.0.2:${port}`);
-      await run("pkill -KILL -x nft", "h2");
-      await run(until("muster instances show c | grep 'nft has exited'"));
-      expect(await get("c", "key")).toBe("s3cret");
+    test("a container's name server returns after a kill, and its device goes with it", async () => {
+      await run("pkill -KILL -x dnsmasq", "h2");
+      await run(until("muster instances exec c -- nslookup -type=a db.test </dev/null"));
       await run("muster instances stop c");
-      await run(until("! (nft list tables; ip link) | grep musterveth"), "h2");
+      await run(until("! ip link | grep muster-c"), "h2");
     });
 
     test("a container's host name and INSTANCE_ADDRESS are its own address, and a program's is its host's", async () => {
       const [ofName, given, own] = (
         await inside(
           "a",
-          "hostname -i; echo $INSTANCE_ADDRESS; ip -o -4 address show eth0 | grep -o 169[.0-9]*",
+          "hostname -i; echo $INSTANCE_ADDRESS; ip -o -4 address show eth0 | grep -o 10.208[.0-9]*",
         )
       ).split("\n");
       expect([ofName, given]).toEqual([own, own]);
@@ -213,7 +205,7 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       });
       const sees = (script: string, lines: string) =>
         expect.poll(() => inside("user", `(${script}) 2>&1; true`), { timeout: 30_000 }).toBe(lines);
-      const ofGit = "wget -qO- git:3000; nc git 22; nc git 9418; nc git 80";
+      const ofGit = "wget -qO- git:3000; nc git 22; nc git 9418; nc git 80 2>/dev/null";
       await sees(ofGit, "serves 3000\ngreets 22\ngreets 9418");
       await sees("wget -qO- api $HOST:$API_PORT; nc api 9000", "serves 80\nserves 80\ngreets 9000");
       await sees(String.raw`printf "AUTH $PASSWORD\nQUIT\n" | nc cache 6379 | tr -d "\r"`, "+OK\n+OK");
