@@ -75,7 +75,9 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
     expect(await inside("touch /run/shop/lock; cat /etc/private 2>&-; /opt/cat /etc/private")).toBe(
       "secret\n",
     );
-    expect(await inside("echo $HOSTNAME $(cat /etc/hostname) $(hostname -f) $(hostname -i)")).toMatch(/^shop1 shop1 shop1 10(?:\.\d+){3}\n$/);
+    expect(await inside("echo $HOSTNAME $(cat /etc/hostname) $(hostname -f) $(hostname -i)")).toMatch(
+      /^shop1 shop1 shop1 10(?:\.\d+){3}\n$/,
+    );
   });
 
   test("exec passes on input, both outputs and the exit code, and has a terminal if the user has", async () => {

@@ -126,7 +126,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       await run(`mkdir -p /run/systemd/resolve; printf '# upstream\\nnameserver 10.88.0.53\\n' >/run/systemd/resolve/resolv.conf
         muster instances restart b`);
       await get("b", "key");
-      const upstreams = "for pid in $(pgrep -x dnsmasq); do nsenter --mount --target $pid grep ^nameserver /run/upstream; done";
+      const upstreams =
+        "for pid in $(pgrep -x dnsmasq); do nsenter --mount --target $pid grep ^nameserver /run/upstream; done";
       expect(await run(upstreams)).toContain("nameserver 10.88.0.53");
       await run("rm -r /run/systemd/resolve; muster instances restart b");
     });

@@ -147,7 +147,7 @@ describe.skipIf(SKIP_REASON !== null)("WordPress on hosts with two networks", ()
     for (const blog of await blogs()) {
       const { host } = blog;
       const container = await inside(blog, "hostname -i </dev/null");
-      expect(container).toMatch(/^169\.254\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])\.\d+$/);
+      expect(container).toMatch(/^10\.208\.\d+\.\d+$/);
       const others = (await instances()).filter((other) => other.host !== host);
       const targets = [
         [container, 80] as const,
@@ -165,21 +165,14 @@ describe.skipIf(SKIP_REASON !== null)("WordPress on hosts with two networks", ()
   });
 
   // Linux accepts a packet for any of a host's addresses on any of its interfaces, so binding alone does not stop this.
-  test("`workload_ports_from` stops a public neighbor that routes to a host's cluster address", async () => {
-    await run("muster config set workload_ports_from=members --yes");
-    try {
-      for (const { host, port } of await instances()) {
-        await run(`ip route replace 10.88.0.0/24 via ${publicAddress(host)}`, "outside");
-        const reached = () =>
-          Promise.all([host, "outside"].map((from) => connects(from, privateAddress(host), port)));
-        await expect.poll(reached, PATIENT).toEqual([true, false]);
-      }
-      await expectBlog();
-    } finally {
-      await run("muster config unset workload_ports_from");
-      for (const host of NAMES)
-        await expect.poll(() => run("nft list tables", host), PATIENT).not.toContain("muster_ports");
+  test("a public neighbor that routes to a host's cluster address reaches no private port", async () => {
+    for (const { host, port } of await instances()) {
+      await run(`ip route replace 10.88.0.0/24 via ${publicAddress(host)}`, "outside");
+      const reached = () =>
+        Promise.all([host, "outside"].map((from) => connects(from, privateAddress(host), port)));
+      await expect.poll(reached, PATIENT).toEqual([true, false]);
     }
+    await expectBlog();
   });
 
   test("the names work after a release of WordPress", async () => {

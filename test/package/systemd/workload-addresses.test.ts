@@ -88,8 +88,8 @@ describe.skipIf(deb === "")("a group with https on a packaged host", { timeout: 
   });
 
   test("a failed or overdue migration shows its output", async () => {
-    await expect(apply("broken")).rejects.toThrow(/no such table: users[^]*exited with code 1/);
-    await expect(apply("slow")).rejects.toThrow(/migrating to slow[^]*within 3 s/);
+    await expect(apply("broken")).rejects.toThrow(/no such table: \*{8}[^]*exited with code 1/);
+    await expect(apply("slow")).rejects.toThrow(/migrating to \*{8}[^]*within 3 s/);
   });
 
   test("a container with a volume migrates in a container without it", async () => {
