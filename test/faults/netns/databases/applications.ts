@@ -34,6 +34,8 @@ export class Applications {
     });
     agent.env["MUSTER_IMAGES"] = JSON.stringify(images);
     agent.env["MUSTER_BALANCER_LISTEN"] = agent.address;
+    // The client calls the instances' private ports.
+    agent.env["MUSTER_WORKLOAD_PORTS_FROM"] = agent.address.replace(/\d+$/, String(CLIENT_HOST));
     for (const name of APPLICATIONS) {
       await mkdir(this.#pathOf(name), { recursive: true });
       await writeFile(this.#pathOf(name, "index.html"), name);
