@@ -87,6 +87,9 @@ test.skipIf(deb === "")(
       expect(await agentPid()).not.toBe(before);
       await hosts.run("h1", UNTIL_MORE_REQUESTS);
     }
+    const tunneled = "ip route show table 9445 | grep -c muster-wg || true";
+    for (const host of NAMES) await expect.poll(() => hosts.run(host, tunneled)).toBe("2\n");
+    await hosts.run("h1", UNTIL_MORE_REQUESTS);
     expect(await hosts.run("h1", "sort /srv/statuses | uniq -c")).toMatch(/^ *\d+ 200\n$/);
     expect(await postgresServers()).toEqual(servers);
     const acknowledged = await hosts.run(
