@@ -114,15 +114,17 @@ ensureGuard() {
 				type filter hook input priority 10
 				iifname "${prefix}c*" $unchecked drop
 				iifname != { "lo", "$tunnel" } tcp dport >= 1024 tcp flags & (syn | ack | rst | fin) == syn $unchecked drop
-				$uncheck
 			}
 			chain forward {
 				type filter hook forward priority 10
 				iifname "$prefix*" $unchecked drop
 				oifname "$prefix*" $unchecked drop
-				$uncheck
 			}
-			chain output { type filter hook output priority -115; $(<applied/guard-output.nft); $uncheck; }
+			chain output { type filter hook output priority -115; $(<applied/guard-output.nft); }
+			# The mark stays until the guards of all agents on this machine have seen it.
+			chain after_input { type filter hook input priority 12; $uncheck; }
+			chain after_forward { type filter hook forward priority 12; $uncheck; }
+			chain after_output { type filter hook output priority -114; $uncheck; }
 			${routing/priority 11;/priority 11; meta nfproto ipv6 accept;}
 		}
 	END

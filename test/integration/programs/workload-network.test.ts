@@ -7,7 +7,7 @@ import { describe, test, vi } from "vitest";
 import { userOf } from "#agent/privileged/unit-users.ts";
 import type { NetworkPlan, PlannedContainer, Tunnel, TunnelPeer } from "#shared/model/network-plan.ts";
 import { netnsSkipReason } from "#test/faults/netns/requirements.ts";
-import { NetworkLab, type LabHost } from "#test/support/instances/network-lab.ts";
+import { NetworkLab, LabHost } from "#test/support/instances/network-lab.ts";
 
 // Runs the reconciler and the containers' script with real rules. Two hosts and a stranger share one public network.
 
@@ -382,6 +382,19 @@ describe
       const leftovers =
         "nft list tables; ip rule | grep ^49; ip route show table all | grep unreachable; ip link | grep -E 'muster-(wg|in|out)'";
       await expect.poll(() => one.run(`set +e; ${leftovers}; true`)).toBe("");
+    });
+
+    test("serves the containers of two agents on one machine", async ({ expect }) => {
+      using lab = new NetworkLab();
+      const [machine, stranger] = await Promise.all([lab.host(1), lab.host(9)]);
+      const [one, two] = [new LabHost(lab, machine.pid, 1, "101"), new LabHost(lab, machine.pid, 2, "102")];
+      const services = [{ address: SERVICE, proxy: null, backends: [REMOTE] }];
+      await one.apply({ containers: [planned(FRONT, { services: [SERVICE] })], services });
+      await two.apply({ containers: [planned(REMOTE, { callers: [one.subnet] })] });
+      const [front, remote] = await Promise.all([one.container(FRONT), two.container(REMOTE)]);
+      await Promise.all([remote.serve("remote", 80), machine.serve("machine", 7777)]);
+      expect(await front.call(SERVICE, 80)).toBe(`remote 80 ${FRONT}`);
+      expect(await stranger.call(machine.address, 7777)).toBe("machine 7777 203.0.113.9");
     });
 
     test("passes large packets over a path of 1,280 bytes that drops fragments", async ({ expect }) => {

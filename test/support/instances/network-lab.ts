@@ -87,11 +87,13 @@ export class LabHost extends Machine {
   readonly address: string;
   readonly subnet: string;
   readonly #lab: NetworkLab;
+  readonly #tag: string;
   readonly #keys = tunnelKeysOf(randomBytes(32));
   reconciler: ChildProcess | null = null;
 
-  constructor(lab: NetworkLab, pid: number, n: number) {
+  constructor(lab: NetworkLab, pid: number, n: number, tag = "") {
     super(lab, pid);
+    this.#tag = tag;
     this.#lab = lab;
     [this.address, this.subnet] = [`203.0.113.${n}`, `10.208.${16 * n}.0/22`];
   }
@@ -133,7 +135,11 @@ export class LabHost extends Machine {
       ...changes,
     };
     const to = changes && { plan, ended, privateKey: this.#keys.privateKey };
-    return applyNetwork(to, { directory: this.#directory, tag: "", start: () => this.startReconciler() });
+    return applyNetwork(to, {
+      directory: this.#directory,
+      tag: this.#tag,
+      start: () => this.startReconciler(),
+    });
   }
 
   /** Runs the script that gives a container its network. The result also has the container's /etc/resolv.conf. */
@@ -141,7 +147,7 @@ export class LabHost extends Machine {
     const script = `mount -t tmpfs run /run; echo "$MUSTER_HOSTS" >/run/hosts; upstream=''; . "$0"; createNetwork
       echo "$resolver" >/run/resolv.conf; mount --bind /run/resolv.conf /etc/resolv.conf
       exec nsenter --net=/run/network sh -c 'echo; exec sleep 999'`;
-    const link = `${address} ${gatewayOf(this.subnet)} muster-c${numberIn(this.subnet, address)}`;
+    const link = `${address} ${gatewayOf(this.subnet)} muster-${this.#tag}c${numberIn(this.subnet, address)}`;
     const variables = [`MUSTER_NETWORK=${link}`, `MUSTER_HOSTS=${hosts}`, `resolver=${resolver}`];
     const isolated = [
       "unshare",
