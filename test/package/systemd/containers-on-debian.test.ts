@@ -118,6 +118,8 @@ describe.skipIf(SKIP_REASON !== null).each([
     rules = foreignRules(await vm.run("iptables-save"));
     modules = (await vm.run("ls /sys/module")).split("\n");
     await vm.run(`cd /srv; mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}
+      mkdir /etc/systemd/system/muster.service.d # An emulated agent may need more than a minute to start.
+      printf '[Service]\\nTimeoutStartSec=600\\n' >/etc/systemd/system/muster.service.d/emulated.conf
       dpkg --install ${basename(deb)}; muster up --hosts 1; echo '${MANIFEST}' >web.yaml`);
     // The host accepts containers once its test container has run.
     await vi.waitFor(() => vm.run("test -e /var/lib/muster/container-runtime"), EMULATED);
