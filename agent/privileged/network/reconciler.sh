@@ -63,8 +63,8 @@ removeTunnel() {
 ensureTunnel() {
 	[ -n "$mtu" ] || { removeTunnel; return 0; }
 	[ -e "$IPV4/conf/$tunnel" ] || createTunnel || return
-	implementation=kernel
-	[ ! -e "/sys/class/net/$tunnel/tun_flags" ] || implementation=wireguard-go
+	implementation=wireguard-go
+	[[ $(ip -json -details link show "$tunnel") != *'"info_kind":"wireguard"'* ]] || implementation=kernel
 	wg syncconf "$tunnel" applied/wireguard.conf && prepareDevice "$tunnel" "mtu $mtu"
 }
 
