@@ -127,10 +127,10 @@ async function measurePackage(report: Report, name: string, archive: string, deb
 async function measurePodman(report: Report, run: Run): Promise<void> {
   const podman =
     "podman --runtime runc --root $PWD/root --runroot $PWD/run --tmpdir $PWD/tmp --events-backend none";
-  const start = `${podman} run --detach --cgroups disabled --ulimit nofile=1024:1024 --ulimit nproc=1024:1024`;
+  const start = `${podman} run --detach --ulimit nofile=1024:1024 --ulimit nproc=1024:1024`;
   const inspect = (name: string, field: string): string =>
     `$(${podman} inspect --format '{{${field}}}' ${name})`;
-  const output = await run(`mount -t tmpfs run /run; mount -t sysfs sys /sys; ip link set lo up
+  const output = await run(`mount -t tmpfs run /run; ip link set lo up
     ${podman} import --quiet root.tar.gz box >/dev/null
     for name in server client; do ${start} --name $name box sleep 9000 >/dev/null; done
     client=${inspect("client", ".State.Pid")} address=${inspect("server", ".NetworkSettings.IPAddress")}
