@@ -362,7 +362,7 @@ export class TestFleet implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.agents.map((agent) => agent.stop("SIGKILL")));
-    await Promise.all(this.agents.map(({ dataDir }) => removeNetworkOf(dataDir)));
+    await Promise.all(this.agents.map(({ dir }) => removeNetworkOf(dir)));
     await killProcessesUnder(this.root);
     this.net[Symbol.dispose]();
     await rm(this.root, { recursive: true, force: true });
