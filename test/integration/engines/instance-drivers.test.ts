@@ -305,7 +305,11 @@ test("in a unit without the memory controller, a process is killed at its limit 
   };
   await vi.waitFor(async () => {
     expect(await Promise.all([1, 2, 3].map((n) => next.inspect(`drv-${n}`)))).toMatchObject([
-      { state: "up", isOverLimit: true, missingDefaults: ["private_ports", "memory_limit", "private_ipc"] },
+      {
+        state: "up",
+        isOverLimit: true,
+        missingDefaults: ["private_ports", "memory_limit", "private_ipc", "private_network"],
+      },
       killed,
       killed,
     ]);
@@ -328,7 +332,7 @@ test.each([
     await forgetDefaults(join(harness.directory, "drv-1", "started.json"));
     await using next = harness.reopen();
     const status = await next.inspect("drv-1");
-    expect(status.state === "up" && status.missingDefaults).toEqual(missing);
+    expect(status.state === "up" && status.missingDefaults).toEqual([...(missing ?? []), "private_network"]);
   },
 );
 
