@@ -4,8 +4,6 @@ import type { ApiListener, SocketAddress } from "#agent/ports/listen-address.ts"
 import type { Config } from "./config.ts";
 import type { SettingKey } from "./schema.ts";
 
-const TUNNEL_PORT_DEFAULT = 9445;
-
 /** Returns the sockets that the settings reserve for the agent. The databases' watchdog uses those of the mesh. */
 export function agentListenersOf({ api, mesh, sentinel, database }: Config): readonly AgentListener[] {
   const of = (setting: SettingKey, all: readonly (ApiListener | SocketAddress)[]) =>
@@ -16,10 +14,4 @@ export function agentListenersOf({ api, mesh, sentinel, database }: Config): rea
     ...of("sentinel.listen", sentinel.listen),
     ...of("database.health_listen", database.healthListen),
   ].slice(0, AGENT_LISTENERS_MAX);
-}
-
-/** The tunnel's UDP port follows the mesh's. */
-export function tunnelPortOf({ mesh }: Config): number {
-  const port = (mesh.listen[0]?.port ?? 0) + 1;
-  return port > 1024 && port <= 65_535 ? port : TUNNEL_PORT_DEFAULT;
 }

@@ -94,7 +94,7 @@ import { provisioningOf, type Provisioning } from "./provisioning.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/programs/container-runtimes.ts";
+import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/network/network-tools.ts";
 import { ImageTaskParams, PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -480,13 +480,17 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     });
   }
 
+  pidOf(uuid: string): Promise<number | null> {
+    return this.#drivers.process.pidOf(uuid);
+  }
+
   /** Returns the programs and VMs that run here. A container's files come from its image. */
   async scanTargets(): Promise<readonly ScanTarget[]> {
     const { registry, transport } = this.#deps;
     const targets: ScanTarget[] = [];
     for (const { uuid, kind, host } of instancesOn(registry.state, transport.self).instances) {
       if (host !== transport.self || kind === "container") continue;
-      const pid = await this.#drivers.process.pidOf(uuid);
+      const pid = await this.pidOf(uuid);
       if (pid !== null) targets.push({ key: instanceKey(uuid), pid, counts: kind === "vm" ? "qemu" : "all" });
     }
     return targets;

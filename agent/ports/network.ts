@@ -16,6 +16,8 @@ export interface InstanceNetwork {
   ): Promise<ContainerNetwork>;
   /** Resolves once any other instance of this host may reach what it names. */
   admit(instance: Instance): Promise<void>;
+  /** Resolves once the rules follow the registry as it is now, or have failed. */
+  catchUp(): Promise<void>;
   /** Opens a private port to everyone, for a listener that authenticates its clients. */
   expose(port: number): Disposable;
 }

@@ -220,7 +220,13 @@ export function buildBootstrap(
     readonly self: MemberSelf;
   } & Pick<
       BootstrapDeps,
-      "backups" | "readStoredBackup" | "checkDirectory" | "dataDir" | "newClusterId" | "socketDirectory"
+      | "backups"
+      | "readStoredBackup"
+      | "checkDirectory"
+      | "dataDir"
+      | "newClusterId"
+      | "socketDirectory"
+      | "requireTunnel"
     >,
   { replica, cluster, membership, split }: MemberComponents,
   options: { readonly resolvePeer?: ResolvePeer; readonly clockLimitMs?: number } = {},
@@ -265,6 +271,7 @@ export function buildBootstrap(
       isMember: () => bootstrap.state.name === "completed",
       isAlive: (peer) => membership.isAlive(peer),
       onDenied: deps.onDenied,
+      requireTunnel: deps.requireTunnel,
       copies,
       split,
     },

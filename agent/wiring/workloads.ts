@@ -10,6 +10,7 @@ import type { WiringContext, Host } from "./host.ts";
 import { openStoreBackups, openStoreIncarnations } from "./registry-backups.ts";
 import type { ApiComponents } from "./api.ts";
 import { balancerMetrics } from "#agent/telemetry/metrics/balancer-metrics.ts";
+import { tunnelPortAfter } from "#shared/model/agent-listeners.ts";
 import { DEFAULT_THREADS_MAX } from "#shared/scaling-groups/haproxy/config.ts";
 import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
@@ -24,7 +25,7 @@ import { Services } from "#agent/services/service-manager.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { RegistryImages } from "#agent/instances/images/registry-images.ts";
-import { agentListenersOf, tunnelPortOf } from "#agent/config/agent-listeners.ts";
+import { agentListenersOf } from "#agent/config/agent-listeners.ts";
 import type { Config } from "#agent/config/config.ts";
 import { rootAccessOf } from "#agent/host/network/root-access.ts";
 import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
@@ -250,7 +251,7 @@ export async function openNetwork(
       hasDirectDatabases,
       agentPorts: portsOf(listeners.open),
       discoveryPorts: portsOf(listeners.private),
-      tunnelPort: tunnelPortOf(current),
+      tunnelPort: tunnelPortAfter(current.mesh.listen[0]?.port),
       hasPrivateProxyPorts: current.database.isPortListenDefault,
       file: join(current.dataDir, "network.json"),
     };

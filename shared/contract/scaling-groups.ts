@@ -91,6 +91,8 @@ export const ScalingGroupDetail = Type.Object({
   auto_replace: Type.Optional(Type.Boolean()),
   /** The first host name under which the load balancers serve the group on port 443. */
   https_host: Type.Optional(Nullable(Text)),
+  /** The ports that every host serves, as in a manifest. Absent if there are none. */
+  publish: Type.Optional(Type.Array(Text)),
   /** `HOST:PORT` of the group's load balancers. */
   addresses: Type.Array(Text),
   /** The sizes of all instances together. Since 0.6, like `rollout`. */

@@ -59,6 +59,8 @@ export const InstanceDetail = Type.Object({
   health_check: Type.Optional(Nullable(Text)),
   /** The first host name under which the load balancers serve a standalone instance on port 443. Since 0.6. */
   https_host: Type.Optional(Nullable(Text)),
+  /** The ports that every host serves, as in a manifest. Absent if there are none. */
+  publish: Type.Optional(Type.Array(Text)),
   tags: Type.Array(Text),
   /** The last unexpected exit, with the end of the output. */
   last_exit: Nullable(Type.Object({ reason: Text, at_ms: Type.Number(), output: Type.Array(Text) })),

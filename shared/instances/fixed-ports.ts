@@ -1,3 +1,4 @@
+import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -59,3 +60,9 @@ export function isPortShared({ instances }: State, port: number): boolean {
 
 /** The ports that hosts choose for instances. They lie outside Linux's ephemeral range. */
 export const INSTANCE_PORTS = { first: 15_000, last: 19_999 };
+
+/** The ports that muster chooses for applications: those of instances, and those of addresses. */
+export const APPLICATION_RANGES = [
+  INSTANCE_PORTS,
+  { first: ADDRESS_PORTS.first, last: ADDRESS_PORTS.first + ADDRESS_PORTS.count - 1 },
+];

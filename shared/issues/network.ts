@@ -2,6 +2,8 @@ import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 
+export const INSTALL_TUNNEL = "apt-get install nftables iproute2 wireguard-tools wireguard-go";
+
 /** Reports the hosts that cannot set up the workloads' network, and the pairs that cannot use the tunnel. */
 export function networkIssues(context: IssueContext): DetectedIssue[] {
   const reported = membersByUid(context.registry).flatMap((member) =>
@@ -38,7 +40,7 @@ export function networkIssues(context: IssueContext): DetectedIssue[] {
         summary: `The workloads' traffic of ${formatNameList(hosts)} is not encrypted: ${why}`,
         meaning: "Anyone on the network between the hosts can read it, including the databases' passwords.",
         remedy: "Install muster from its package, and these programs:",
-        command: "apt-get install nftables iproute2 wireguard-tools wireguard-go",
+        command: INSTALL_TUNNEL,
         on: hosts[0] ?? "",
       };
     }),

@@ -1,12 +1,12 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { fixedPortOf, INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
+import { APPLICATION_RANGES, fixedPortOf } from "#shared/instances/fixed-ports.ts";
 import { whyReservedPort } from "#shared/instances/reserved-ports.ts";
+import { tunnelPortAfter } from "#shared/model/agent-listeners.ts";
 import { HTTP_PORT, HTTPS_PORT } from "#shared/model/https.ts";
 import { hostPortOf, parsePublish, type Publication, type Publish } from "#shared/model/published-ports.ts";
 import { claimedPorts } from "#shared/registry/queries/database-claims.ts";
 import { publishedPortsOf } from "#shared/registry/queries/publications.ts";
 import { describeSite, sitesOf } from "#shared/registry/queries/sites.ts";
-import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import { groupOnPort } from "#shared/scaling-groups/effective-policies.ts";
 
 interface Workload {
@@ -37,17 +37,13 @@ function whyTaken(view: ClusterView, { port, protocol }: Publication): string | 
   const { registry } = view;
   if (protocol === "udp") {
     const isMeshPort = (one: { readonly port: number; readonly setting: string }): boolean =>
-      one.setting === "mesh_listen" && (one.port === port || one.port + 1 === port);
+      one.setting === "mesh_listen" && (one.port === port || tunnelPortAfter(one.port) === port);
     const isOwn = registry.members
       .keys()
       .some((peer) => view.membership.view(peer).report?.listeners?.some(isMeshPort));
     return isOwn ? `port ${port}/udp is muster's own; choose another port` : null;
   }
-  const isChosen = [
-    INSTANCE_PORTS,
-    { first: ADDRESS_PORTS.first, last: ADDRESS_PORTS.first + ADDRESS_PORTS.count - 1 },
-  ];
-  const range = isChosen.find(({ first, last }) => port >= first && port <= last);
+  const range = APPLICATION_RANGES.find(({ first, last }) => port >= first && port <= last);
   if (range !== undefined)
     return `muster chooses the ports from ${range.first} to ${range.last} itself; choose another port`;
   if (claimedPorts(registry).has(port)) return `port ${port} belongs to a database; choose another port`;

@@ -10,3 +10,10 @@ export const AgentListener = Type.Object({
   setting: Type.String({ maxLength: 64 }),
 });
 export type AgentListener = Readonly<Static<typeof AgentListener>>;
+
+const TUNNEL_PORT_DEFAULT = 9445;
+
+/** The tunnel's UDP port follows the mesh's. */
+export function tunnelPortAfter(meshPort = 0): number {
+  return meshPort >= 1024 && meshPort < 65_535 ? meshPort + 1 : TUNNEL_PORT_DEFAULT;
+}

@@ -82,6 +82,8 @@ export interface NetworkPlan {
   readonly privatePorts: readonly PortRange[];
   /** Addresses and networks. */
   readonly admitted: readonly string[];
+  /** The MAC addresses of the guests on bridges, which are admitted too. A guest may have any IP address. */
+  readonly guests: readonly string[];
   /** The private ports that all `hosts` also reach outside the tunnel. */
   readonly directPorts: readonly PortRange[];
   /** The TCP ports that users have opened on all hosts, other than by `published`, and on single ones. */
@@ -92,6 +94,8 @@ export interface NetworkPlan {
   readonly containers: readonly PlannedContainer[];
   readonly services: readonly PlannedService[];
   readonly published: readonly PlannedPublication[];
+  /** The containers that names and published ports lead to, with those that only keep their open connections. */
+  readonly targets: readonly string[];
   /** The hosts' TCP ports that lead to applications. A program reaches only those that `programs` lists for it. */
   readonly applicationPorts: readonly PortRange[];
   readonly programs: readonly { readonly uuid: string; readonly ports: readonly number[] }[];
@@ -99,8 +103,8 @@ export interface NetworkPlan {
 
 /** The tracked connections that a new plan ends, by the container's address. */
 export interface EndedFlows {
-  /** Containers that no longer take new calls. A UDP flow would otherwise keep going to them. */
-  readonly udp: readonly string[];
+  /** Containers that no longer take new calls. A UDP flow or a repeated SYN would otherwise keep going to them. */
+  readonly pending: readonly string[];
   /** Containers that are gone. */
   readonly all: readonly string[];
 }

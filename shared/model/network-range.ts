@@ -1,4 +1,4 @@
-import { formatIpv4, subnetOf, type Subnet } from "#shared/lib/ip-address.ts";
+import { formatIpv4, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ip-address.ts";
 
 // The workloads' range is a /12, in slots of 1,024 addresses. The first four hold the services' virtual addresses, and
 // each host has one of the others. agent/privileged/network/literals.ts accepts only such blocks.
@@ -37,6 +37,12 @@ const startOf = (subnet: string): number => blockOf(subnet).first - (blockOf(sub
 export const rangeOf = (subnet: string): string => `${formatIpv4(startOf(subnet))}/12`;
 export const serviceBlockOf = (subnet: string): string => `${formatIpv4(startOf(subnet))}/20`;
 export const gatewayOf = (subnet: string): string => formatIpv4(blockOf(subnet).first + 1);
+
+/** Whether an address is a container's, on any host of the range that `subnet` is in. */
+export function isContainerAddress(subnet: string, address: string): boolean {
+  const offset = offsetInSubnet(blockOf(rangeOf(subnet)), address);
+  return offset !== null && offset % SLOT_SIZE > 1;
+}
 
 /** Returns the subnet that a host's uid suggests, or the next free one. Null if the range is full. */
 export function subnetFor(range: string, uid: number, taken: ReadonlySet<string> = new Set()): string | null {

@@ -75,7 +75,7 @@ export function instancesOf({ registry }: ClusterView, target: AddressTarget | n
 }
 
 /** Balancing requests lets an instance leave although a client keeps its connection open. */
-function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
+export function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
   const { health, https } = group.desiredState;
   return (
     https !== undefined ||
@@ -113,8 +113,8 @@ function backendsAt(
   });
 }
 
-/** The addresses of the containers that 0.6.0 has started. */
-const FORMER_CONTAINER_SUBNET = "169.254.64.0/18";
+/** A container keeps its address in this subnet from 0.6.0 until its next start. */
+const LINK_LOCAL_CONTAINERS = "169.254.64.0/18";
 
 export interface AddressClients {
   /** The IP addresses and networks from which the address's users are known to connect. */
@@ -148,7 +148,7 @@ export function addressClientsOf(
     for (const address of [host.addr, ...bridged.flatMap(({ ip }) => ip ?? [])]) clients.add(address);
   }
   const addresses = [...clients].flatMap((text) => canonicalAddress(text) ?? []).toSorted(byText);
-  return { own: [...addresses, ...(subnet === null ? [] : [subnet]), FORMER_CONTAINER_SUBNET], admitsAll };
+  return { own: [...addresses, ...(subnet === null ? [] : [subnet]), LINK_LOCAL_CONTAINERS], admitsAll };
 }
 
 /** Only its host's report has a standalone instance's port and health. The instance keeps running while that agent is down. */

@@ -8,6 +8,7 @@ import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { Binding, ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Policy } from "#shared/registry/records/profile-and-policy.ts";
+import { containerPortsOf } from "#shared/model/container-network.ts";
 import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import { addressOfGroup } from "#shared/registry/queries/addresses.ts";
 import { acmeNamesOf } from "#shared/registry/queries/site-certificates.ts";
@@ -176,6 +177,18 @@ export function balancerHostsOf(view: ClusterView, cluster: ScalingGroup): reado
   return balancing === null
     ? []
     : listenersOf(view, balancing, balancerBindingOf(cluster)).map(({ peer }) => peer);
+}
+
+/** Returns a node's responsive host, if containers may call it by name without a load balancer. Otherwise null. */
+export function directlyCalledHostOf(
+  view: ClusterView,
+  cluster: ScalingGroup,
+  node: GroupNode,
+): MemberId | null {
+  const instance = view.registry.instances.get(node.instance);
+  if (!instance?.host || containerPortsOf(instance).length === 0) return null;
+  const isCalled = addressOfGroup(view.registry, cluster) !== undefined;
+  return isCalled && liveReportOf(view, instance.host) !== null ? instance.host : null;
 }
 
 /** Returns the responsive hosts that offer a load balancer. */

@@ -67,11 +67,6 @@ export async function benchWorkloadNetwork(report: Report): Promise<void> {
 async function measurePackage(report: Report, name: string, archive: string, deb: string): Promise<void> {
   await using stack = new AsyncDisposableStack();
   const hosts = await bootPackagedHosts(stack, { count: 2, deb });
-  await hosts.run(
-    "h2",
-    `muster join ${/muster1\.\S+/.exec(await hosts.run("h1", "muster token create"))?.[0]}`,
-  );
-  await untilAlive(hosts, 2);
   await hosts.put("h1", archive, "/srv");
   const box = (seconds: number) => ({
     image: "box",
@@ -81,18 +76,25 @@ async function measurePackage(report: Report, name: string, archive: string, deb
   });
   const manifest = {
     images: { box: { kind: "container", file: "root.tar.gz" } },
-    instances: { near: { ...box(9001), host: "h1" }, far: { ...box(9002), host: "h2" } },
+    instances: { near: box(9001) },
+    scaling_groups: { pool: { ...box(9004), size: 1, update: { min_healthy_s: 0 } } },
   };
   const apply = (document: object) =>
     `cd /srv; echo '${JSON.stringify(document)}' >m.json; muster apply -f m.json >/dev/null`;
   const pidOf = (seconds: number): string => `$(pgrep -nf '^sleep ${seconds}')`;
   const until = (seconds: number): string =>
     `timeout 60 sh -c "until pgrep -f '^sleep ${seconds}'; do sleep 0.01; done" >/dev/null`;
-  await hosts.run("h1", `${apply(manifest)}; ${until(9001)}; ${serverIn(pidOf(9001))}`);
+  // A group's instance must accept connections before its manifest is applied.
+  const serving = [9001, 9004].map((seconds) => `${until(seconds)}; ${serverIn(pidOf(seconds))}`);
+  await hosts.run("h1", `(${apply(manifest)}) & ${serving.join("; ")}; wait $!`);
+  const [token] = /muster1\.\S+/.exec(await hosts.run("h1", "muster token create")) ?? [];
+  await hosts.run("h2", `muster join ${token}`);
+  await untilAlive(hosts, 2);
+  await hosts.run("h1", apply({ instances: { far: { ...box(9002), host: "h2" } } }));
   await hosts.run("h2", `${until(9002)}; ${serverIn(pidOf(9002))}`);
   await hosts.run(
     "h1",
-    `${apply({ instances: { client: { ...box(9003), host: "h1", uses: ["near", "far"] } } })}; ${until(9003)}`,
+    `${apply({ instances: { client: { ...box(9003), host: "h1", uses: ["near", "far", "pool"] } } })}; ${until(9003)}`,
   );
   const addressOf = (target: string): string =>
     `$(awk '$2 == "${target}" { print $1 }' <(muster instances exec client -- cat /etc/hosts </dev/null))`;
@@ -100,6 +102,12 @@ async function measurePackage(report: Report, name: string, archive: string, deb
     report,
     `${name}, one host`,
     await hosts.run("h1", callsFrom(pidOf(9003), addressOf("near"), CALLS)),
+  );
+
+  reportCalls(
+    report,
+    `${name}, one host, a group`,
+    await hosts.run("h1", callsFrom(pidOf(9003), addressOf("pool"), CALLS)),
   );
 
   const large = { large: `-c 4 -n 200 -d ${MEGABYTE} -t set` };
@@ -160,7 +168,7 @@ async function measurePlans(report: Report, directory: string): Promise<void> {
   report.row("a host's plan, p50", median(times), "ms");
   report.row("a host's plan, the longest", Math.max(...times), "ms");
   const files = networkFilesOf(
-    { plan: network.planOf(10), privateKey: keyOf(0), ended: { udp: [], all: [] } },
+    { plan: network.planOf(10), privateKey: keyOf(0), ended: { pending: [], all: [] } },
     "",
   );
   await writeFile(join(directory, "rules.nft"), files["rules.nft"] ?? "");

@@ -252,6 +252,7 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
     backup_interval_h: backupIntervalOf(instance) || null,
     health_check: instance.health ? describeHealth(instance.health) : null,
     https_host: instance.https ? (namesOf(instance.https)[0] ?? null) : null,
+    ...(instance.publish && { publish: instance.publish.map(String) }),
     tags,
     last_exit: end
       ? { reason: end.why, at_ms: end.at, output: end.said === "" ? [] : end.said.split("\n") }

@@ -50,6 +50,7 @@ import {
 } from "#shared/manifest/group-jobs.ts";
 import { describeReleases } from "#shared/manifest/release-history.ts";
 import { isLeaving, isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { templateListOf } from "#shared/registry/queries/publications.ts";
 import { namesOf } from "#shared/model/https.ts";
 import { describeHealth } from "#shared/model/health.ts";
 import { groupStartSteps } from "#shared/instances/start-by-name.ts";
@@ -320,6 +321,7 @@ function toDetail(queries: Queries, group: ScalingGroup): ScalingGroupDetail {
     enabled,
     ...(!Object.hasOwn(written, name) && { is_implied: true as const }),
   }));
+  const publish = templateListOf(registry, group, "publish").map(String);
   return {
     ...toSummary(queries, group, nodes, runningInstances(queries)),
     image: imageOf(queries, registry.profiles.get(group.profile)),
@@ -328,6 +330,7 @@ function toDetail(queries: Queries, group: ScalingGroup): ScalingGroupDetail {
     health_check: group.desiredState?.health ? describeHealth(group.desiredState.health) : null,
     ...(isReconciled(group) ? behaviorOf(group) : { exclusive: false }),
     https_host: group.desiredState?.https ? (namesOf(group.desiredState.https)[0] ?? null) : null,
+    ...(publish.length > 0 && { publish }),
     addresses: balancerAddressesOf(queries, group).map(
       ({ address, port }) => `${hostInUrl(address)}:${port}`,
     ),

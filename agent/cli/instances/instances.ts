@@ -352,6 +352,7 @@ function instanceTable(one: InstanceDetail, usageReport: UsageOfInstance | null)
     ["host", one.host ?? "-"],
     ...ifSet("port", one.port),
     ...ifSet("https", one.https_host ?? null),
+    ...ifSet("publish", one.publish?.join(", ") ?? null),
     ...ifSet("health check", one.health_check ?? null),
     ["image", one.image],
     ["memory", bytes(one.memory_mb * MIB)],

@@ -312,6 +312,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
     ],
     ...[group.health_check ?? group.health].flatMap((check) => (check ? [["health check", check]] : [])),
     ...(group.https_host ? [["https", group.https_host]] : []),
+    ...(group.publish ? [["publish", group.publish.join(", ")]] : []),
     ...(group.exclusive ? [["exclusive", "yes"]] : []),
     ...(group.restart === "on-failure" ? [["restart", group.restart]] : []),
     ...(group.auto_replace === false ? [["auto-replace", "no"]] : []),

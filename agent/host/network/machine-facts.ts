@@ -1,17 +1,17 @@
-import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { endianness } from "node:os";
 
 import { allListeners } from "#agent/host/supervision/listening-sockets.ts";
+import { isWorkloadDevice } from "#agent/lib/workload-devices.ts";
 import { UNIT_USERS } from "#agent/privileged/unit-users.ts";
 import { INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
 import type { Subnet } from "#shared/lib/ip-address.ts";
+import { hasNetworkTools, whyNoTunnelTools } from "./network-tools.ts";
 
 /** What the workloads' network must know about this machine. */
 export interface MachineFacts {
-  /** Whether nft and ip are installed, and whether wg is. */
   readonly hasFirewall: boolean;
-  readonly hasWireguard: boolean;
+  readonly whyNoTunnel: string | null;
   /** The MTU of the NIC that has the cluster address. */
   readonly nicMtu: number;
   readonly routes: readonly Subnet[];
@@ -28,8 +28,6 @@ const ETHERNET_MTU = 1500;
 const ROUTE_SIZE_MAX = 2 ** 24;
 
 const read = (path: string): Promise<string> => readFile(path, "utf8").catch(() => "");
-const isInstalled = (name: string): boolean =>
-  ["/usr/sbin", "/usr/bin", "/sbin"].some((path) => existsSync(`${path}/${name}`));
 
 export async function readMachineFacts(nic: string | undefined): Promise<MachineFacts> {
   const [mtu, routes, resolvers, listeners] = await Promise.all([
@@ -41,8 +39,8 @@ export async function readMachineFacts(nic: string | undefined): Promise<Machine
   const isForeign = (uid: number): boolean => uid !== process.getuid?.() && uid < UNIT_USERS.first;
   const [, resolver = null] = /^\s*nameserver\s+(127(?:\.\d{1,3}){3}|0\.0\.0\.0)\b/m.exec(resolvers) ?? [];
   return {
-    hasFirewall: isInstalled("nft") && isInstalled("ip"),
-    hasWireguard: isInstalled("wg"),
+    hasFirewall: hasNetworkTools(),
+    whyNoTunnel: whyNoTunnelTools(),
     nicMtu: Number(mtu) || ETHERNET_MTU,
     routes: parseRoutes(routes),
     resolver: resolver === "0.0.0.0" ? "127.0.0.1" : resolver,
@@ -64,7 +62,7 @@ function parseRoutes(table: string): Subnet[] {
     .flatMap((line) => {
       const [device = "", destination = "", , , , , , mask = ""] = line.split("\t");
       const size = 2 ** 32 - numberOf(mask);
-      return device === "*" || device.startsWith("muster") || size > ROUTE_SIZE_MAX
+      return device === "*" || isWorkloadDevice(device) || size > ROUTE_SIZE_MAX
         ? []
         : { first: numberOf(destination), size };
     });

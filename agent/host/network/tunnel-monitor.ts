@@ -38,8 +38,15 @@ export class TunnelMonitor implements AsyncDisposable {
     });
   }
 
-  /** Probes the peers that are new. */
+  /** Probes the live peers that have no result yet. */
   wake(): void {
+    const { plan, isAlive } = this.#deps;
+    const peers = plan()?.tunnel?.peers ?? [];
+    if (peers.some(({ key }) => isAlive(key) !== this.#results.has(key))) this.restart();
+  }
+
+  /** Follows a new plan. */
+  restart(): void {
     this.#loop.start().wake();
   }
 
@@ -82,7 +89,7 @@ export class TunnelMonitor implements AsyncDisposable {
     for (let at = 0; at < due.length && !signal.aborted; at += PROBES_AT_ONCE)
       await Promise.all(due.slice(at, at + PROBES_AT_ONCE).map(probe));
     if (signal.aborted) this.#probes[Symbol.dispose]();
-    const isWorking = tunnel.peers.every(({ key }) => this.#results.get(key)?.hasPassed === true);
+    const isWorking = peers.every(({ key }) => this.#results.get(key)?.hasPassed === true);
     return isWorking ? PROBE_EVERY_MS.working : PROBE_EVERY_MS.failing;
   }
 }

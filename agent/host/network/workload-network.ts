@@ -104,6 +104,8 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   #machine: (MachineFacts & { readonly subject: string; readonly atMs: number }) | null = null;
   /** The plan that this agent has put in force; null after its removal, and undefined if unknown. */
   #applied: NetworkPlan | null | undefined;
+  /** The registry's index when the last run that has ended began. */
+  #plannedIndex = 0;
   #implementation = "";
   #failure: { readonly why: string; readonly plan: NetworkPlan | null; readonly atMs: number } | null = null;
   /** Resolves when the next run that begins has ended. */
@@ -186,11 +188,13 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const [{ registry, root }, { uuid, uses = [] }, subnet] = [this.#deps, instance, this.subnet];
     if (root === null) throw new Error("a container's own network needs the root helper");
     if (subnet === null) throw new HostDelay("this host has no subnet yet");
-    if (familyOf(this.#member?.addr ?? "") === "ipv6")
+    const ports = forwardedPortsOf(instance, assigned);
+    const needsHost =
+      ports.some(({ isPrivate }) => isPrivate) || namedPortsOf(registry.state, instance).length > 0;
+    if (needsHost && familyOf(this.#member?.addr ?? "") === "ipv6")
       throw new Error(
         "a container's own network is IPv4, but this host's cluster address is not; set host_network",
       );
-    const ports = forwardedPortsOf(instance, assigned);
     for (const { port, isPrivate } of ports)
       if (!isPrivate && (await portBindError(port)) === "EADDRINUSE")
         throw new Error(`port ${port} of this host is in use`);
@@ -219,6 +223,10 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
       (port) => !allowed.includes(port),
     );
     if (this.#applied && (lacksRule || former !== undefined)) await this.#settle();
+  }
+
+  async catchUp(): Promise<void> {
+    if (this.#applied && this.#plannedIndex < this.#deps.registry.state.index) await this.#settle();
   }
 
   expose(port: number): Disposable {
@@ -258,7 +266,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
 
   async #run(signal: AbortSignal): Promise<number> {
     const { registry, root } = this.#deps;
-    const member = this.#member;
+    const [member, { index }] = [this.#member, registry.state];
     this.#isCurrent ||= registry.status().ageMs !== null && member !== undefined;
     if (member === undefined && !this.#wasMember) this.#memory = NO_MEMORY;
     // Agents on loopback have no traffic between machines, so only containers give them anything to do.
@@ -269,7 +277,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     if (!isIdle && (member ?? this.#memory.plan)) await this.#readMachine();
     if (this.#isCurrent && !isIdle) this.#registration.start().wake();
     const before = this.#memory.plan;
-    if (isIdle || root === null || this.#machine?.hasFirewall === false)
+    if (isIdle || root === null || (this.#machine?.hasFirewall === false && before === null))
       this.#memory = { ...this.#memory, plan: null };
     else if (member !== undefined) this.#plan(member);
     if (
@@ -279,6 +287,8 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
       this.#failure !== null
     )
       await Promise.all([this.#apply(before, signal), this.#store()]);
+    this.#plannedIndex = index;
+    this.#monitor.wake();
     if (this.#wasMember && !this.#isCurrent) return CATCH_UP_POLL_MS;
     return this.#failure === null ? MACHINE_EVERY_MS : RETRY_MS;
   }
@@ -354,7 +364,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
         signal,
       );
       [this.#applied, this.#implementation, why] = [plan, tunnel.implementation, tunnel.fault];
-      this.#monitor.wake();
+      this.#monitor.restart();
     } catch (err) {
       signal.throwIfAborted();
       [this.#applied, why] = [undefined, errorMessage(err).split("\n")[0] || "the root helper failed"];
@@ -422,8 +432,8 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   #whyNoTunnel(): string | null {
     if (this.#machine === null || isLoopback(this.#member?.addr ?? "127.0.0.1")) return null;
     if (this.#deps.root === null) return "the agent has no root helper";
-    if (!this.#machine.hasFirewall) return "nft or ip is not installed";
-    return this.#machine.hasWireguard ? null : "wg is not installed";
+    // A host that loses a program is cut off, instead of falling back to clear text.
+    return this.#member?.network?.tunnel === undefined ? this.#machine.whyNoTunnel : null;
   }
 
   #isOnLostHost(address: string): boolean {

@@ -1,4 +1,3 @@
-import { existsSync } from "node:fs";
 import { lstat } from "node:fs/promises";
 
 import type { Container } from "#agent/ports/privileged.ts";
@@ -7,14 +6,6 @@ import { hasProgram } from "./find-program.ts";
 
 /** Programs required to run containers, keyed by package name. */
 const REQUIRED_PROGRAMS = { catatonit: CONTAINER_INIT, e2fsprogs: "/sbin/mke2fs" };
-
-export const NETWORK_TOOLS = ["nft", "ip"];
-
-/** Whether this host has the programs that give a container its own network. */
-export const hasNetworkTools = (): boolean =>
-  NETWORK_TOOLS.every((name) =>
-    ["/usr/sbin", "/usr/bin", "/sbin"].some((path) => existsSync(`${path}/${name}`)),
-  );
 
 /** Returns the installed container runtimes. Rejects with setup instructions if a prerequisite is missing. */
 export async function findRuntimes(hasRootHelper: boolean): Promise<readonly Container["runtime"][]> {

@@ -27,7 +27,7 @@ interface Endpoint {
 }
 
 const TCP_TABLES = ["/proc/net/tcp", "/proc/net/tcp6"];
-const LISTENING = "0A";
+const [ESTABLISHED, CLOSE_WAIT, LISTENING] = ["01", "08", "0A"];
 /** The SO_ACCEPTCON flag, which marks a listening socket in `/proc/net/unix`. */
 const ACCEPTS = "00010000";
 const WILDCARDS = ["0.0.0.0", "[::]"];
@@ -103,6 +103,18 @@ export async function socketsBetween(
     for await (const { local, remote, uid, inode } of rowsOf(path))
       // A socket that no process holds any more has no inode, and may be listed as root's.
       if (isAt(local, from) && isAt(remote, to)) found.push({ uid: inode === "0" ? null : uid });
+  return found;
+}
+
+/** Returns the open TCP connections in the network namespace of a process, with the port at their own end. */
+export async function connectionsOf(
+  pid: number,
+): Promise<{ readonly port: number; readonly peer: string }[]> {
+  const found = [];
+  for (const table of ["tcp", "tcp6"])
+    for await (const { local, remote, state } of rowsOf(`/proc/${pid}/net/${table}`))
+      if (state === ESTABLISHED || state === CLOSE_WAIT)
+        found.push({ port: portOf(local), peer: addressOf(remote) });
   return found;
 }
 

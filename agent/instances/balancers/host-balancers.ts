@@ -18,6 +18,7 @@ import { DesiredSetup, type BalancerOptions, type DesiredSetupDeps } from "./des
 import { HAPROXY_DIRECTORY } from "./haproxy-files.ts";
 import { Haproxy } from "./haproxy.ts";
 import { watchLostBackends } from "./lost-backends.ts";
+import { directlyBusyBackends, type DirectConnectionDeps } from "./direct-connections.ts";
 import type { OpenRequests } from "./open-requests.ts";
 
 /** Registry topics that determine HAProxy's configuration and backends. */
@@ -44,7 +45,9 @@ interface Deps extends DesiredSetupDeps {
   readonly registry: Registry;
   readonly membership: Membership;
   readonly host: DesiredSetupDeps["host"] &
-    StatusDeps["host"] & { onChange(listener: () => void): Disposable };
+    StatusDeps["host"] &
+    DirectConnectionDeps["host"] & { onChange(listener: () => void): Disposable };
+  readonly network: DirectConnectionDeps["network"];
   readonly openRequests: Pick<OpenRequests, "local">;
 }
 
@@ -100,8 +103,14 @@ export class Balancers implements AsyncDisposable {
     this.#loop.start();
     openRequests.local = async (group) => {
       const isOwn = poolsOfGroup(registry.state, group);
-      const busy = await this.#haproxy.busySlots(({ pool }) => isOwn(pool));
-      return busy.flatMap(({ slots }) => slots.map(({ address, port }) => ({ address, port })));
+      const [busy, direct] = await Promise.all([
+        this.#haproxy.busySlots(({ pool }) => isOwn(pool)),
+        directlyBusyBackends(this.#deps, group),
+      ]);
+      return [
+        ...busy.flatMap(({ slots }) => slots.map(({ address, port }) => ({ address, port }))),
+        ...direct,
+      ];
     };
   }
 

@@ -5,7 +5,12 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { backendOf, balancerHostsOf, type Backend } from "#shared/scaling-groups/balancer-backends.ts";
+import {
+  backendOf,
+  balancerHostsOf,
+  directlyCalledHostOf,
+  type Backend,
+} from "#shared/scaling-groups/balancer-backends.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
@@ -34,7 +39,7 @@ interface Deps {
   readonly clock: Pick<Clock, "monotonicMs">;
 }
 
-/** A host's last response for one cluster. */
+/** A host's last response for one cluster, or for one node. */
 interface Poll {
   index: number;
   busy: ReadonlySet<string>;
@@ -67,16 +72,24 @@ export class OpenRequests {
     if (backend === null) return false;
     const hasFinished = ({ index, busy }: Poll): boolean =>
       index >= (node.leavingAt ?? 0) && !busy.has(keyOf(backend));
-    const pending = balancerHostsOf(view, cluster).filter((peer) => {
-      const poll = this.#pollOf(peer, cluster.id, nowMs);
+    const isPending = (peer: MemberId, subject = cluster.id): boolean => {
+      const poll = this.#pollOf(peer, subject, nowMs);
       if (!hasFinished(poll) && nowMs >= poll.dueMs) this.#refresh(poll, peer, cluster.id);
       return !hasFinished(poll);
-    });
-    return pending.some(isAsked);
+    };
+    if (
+      balancerHostsOf(view, cluster)
+        .filter((peer) => isPending(peer))
+        .some(isAsked)
+    )
+      return true;
+    // The container's host counts direct connections. Only a count from after all hosts have stopped opening them is final.
+    const host = directlyCalledHostOf(view, cluster, node);
+    return host !== null && isAsked(host) && isPending(host, node.id);
   }
 
-  #pollOf(peer: MemberId, cluster: string, nowMs: number): Poll {
-    const key = `${peer} ${cluster}`;
+  #pollOf(peer: MemberId, subject: string, nowMs: number): Poll {
+    const key = `${peer} ${subject}`;
     const poll = this.#polls.get(key) ?? { index: -1, busy: new Set(), dueMs: nowMs, askedMs: nowMs };
     this.#polls.set(key, Object.assign(poll, { askedMs: nowMs }));
     return poll;

@@ -42,7 +42,9 @@ export function networkFilesOf(
     forwards: isForwarding(plan) ? "yes" : "",
   };
   const flows = [
-    ...ended.udp.map((one) => `--proto udp --reply-src ${text.ipv4(one)}`),
+    ...ended.pending.flatMap((one) =>
+      ["udp", "tcp --state SYN_SENT"].map((kind) => `--proto ${kind} --reply-src ${text.ipv4(one)}`),
+    ),
     ...ended.all.flatMap((one) => [`--orig-src ${text.ipv4(one)}`, `--reply-src ${one}`]),
   ];
   const lines = (some: readonly string[]): string => some.map((line) => `${line}\n`).join("");

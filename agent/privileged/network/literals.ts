@@ -56,3 +56,5 @@ export const mtu = (value: number): string => port(value, 576);
 export const protocol = (text: string): string => checked(text === "tcp" || text === "udp", "protocol", text);
 export const key = (text: string): string =>
   checked(typeof text === "string" && /^[A-Za-z\d+/]{43}=$/.test(text), "key", text);
+export const mac = (text: string): string =>
+  checked(typeof text === "string" && /^[\da-f]{2}(?::[\da-f]{2}){5}$/i.test(text), "MAC address", text);

@@ -70,6 +70,7 @@ function setsOf(plan: NetworkPlan): readonly string[] {
   return [
     ...byFamily("hosts", plan.hosts),
     ...byFamily("admitted", plan.admitted),
+    set("guests", "ether_addr", plan.guests.map(text.mac)),
     ranges("overlay", "ipv4_addr", [plan.serviceBlock, ...plan.subnets].map(text.block)),
     ranges("private_ports", "inet_service", plan.privatePorts.map(text.unprivilegedRange)),
     ranges("direct_ports", "inet_service", plan.directPorts.map(text.range)),
@@ -149,6 +150,7 @@ function filterChains({ subnet, serviceBlock }: NetworkPlan, names: NetworkNames
       `iifname ${OURS} accept`,
       "ip saddr @admitted4 accept",
       "ip6 saddr @admitted6 accept",
+      "ether saddr @guests accept",
       "tcp dport @direct_ports ip saddr @hosts4 accept",
       "tcp dport @direct_ports ip6 saddr @hosts6 accept",
       "counter drop",

@@ -1,4 +1,5 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { APPLICATION_RANGES } from "#shared/instances/fixed-ports.ts";
 import { isBridgedGuest } from "#shared/instances/nics.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { canonicalAddress, familyOf, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
@@ -20,7 +21,6 @@ import { isIn, type Attachments } from "./attachments.ts";
 import { leastMtuOf, linkOf, type LinkFacts, type PeerLink } from "./peers.ts";
 import { rangesOf } from "./port-ranges.ts";
 import {
-  APPLICATION_RANGES,
   fixedPortsOf,
   namedPortsOf,
   privateRangesOf,
@@ -29,7 +29,13 @@ import {
   tunneledRangesOf,
   type PortFacts,
 } from "./private-ports.ts";
-import { publicationsOf, serviceOf, type Reach } from "./services.ts";
+import {
+  publicationsOf,
+  readyContainersOf,
+  serviceOf,
+  type Reach,
+  type ReadyContainers,
+} from "./services.ts";
 
 /** What a host knows about itself, beside the registry and the gossip. */
 export interface NetworkFacts extends PortFacts, Pick<LinkFacts, "proven"> {
@@ -77,17 +83,33 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
     (one) => one === self || links.get(one) === "tunnel" || isLoopback(one.addr),
   );
   const peers = new Set(reached.map(({ peer }) => peer));
-  const reach: Reach = { reaches: (peer) => peers.has(peer), known: facts.known, found: {} };
+  const reach: Reach = { reaches: (peer) => peers.has(peer), known: facts.known };
+  const ready = new Map<string, ReadyContainers>();
+  const readyOf = (name: string): ReadyContainers => {
+    const containers = ready.get(name) ?? readyContainersOf(view, name, reach);
+    ready.set(name, containers);
+    return containers;
+  };
   const attached = Object.entries(facts.attachments).filter(([, { address }]) => isIn(subnet, address));
   const names = new Map(attached.flatMap(([, { services }]) => Object.entries(services)));
   const listeners = { balancer: self.addr, proxy: facts.proxyAddress };
   const isFree = ({ protocol, port }: PlannedPublication): boolean =>
     protocol === "udp" || !facts.listeningPorts.includes(port);
   const [published, publicPorts] = [
-    publicationsOf(view, subnet, reach).filter(isFree),
+    publicationsOf(registry, subnet, readyOf).filter(isFree),
     publicPortsOf(registry),
   ];
-  const fixed = fixedPortsOf(registry);
+  const services = sorted(names.keys()).map((name) => ({
+    address: names.get(name) ?? "",
+    ...serviceOf(view, name, listeners, readyOf(name)),
+  }));
+  const known = Object.fromEntries(
+    ready
+      .values()
+      .flatMap(({ all }) => all.map(({ instance, address }) => [instance.uuid, address] as const)),
+  );
+  const [fixed, replicaPorts] = [fixedPortsOf(registry), replicaPortsOf(registry)];
+  const guestNics = [...bridgedGuests(registry.instances).get("all")].flatMap(({ nics }) => nics);
   const open = [
     ...publicPorts,
     ...fixed.flatMap(({ peer, port }) => (peer === self.peer ? port : [])),
@@ -99,29 +121,26 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
     serviceBlock: serviceBlockOf(subnet),
     subnets: sorted([subnet, ...members.flatMap((one) => subnetOfHost(one, subnet))]),
     hosts: sorted(Object.values(addresses).flat()),
-    tunnel: tunnelOf(view, facts, links),
-    privatePorts: isLoopback(self.addr) ? [] : privateRangesOf(registry, self, facts, open),
+    tunnel: tunnelOf(facts, links, tunneledRangesOf(registry, facts, replicaPorts)),
+    privatePorts: isLoopback(self.addr) ? [] : privateRangesOf(registry, facts, replicaPorts, open),
     admitted: sorted([
       ...facts.networks,
       ...[...links].flatMap(([{ peer }, link]) =>
         link === "direct" || link === "probing" ? (addresses[peer] ?? []) : [],
       ),
-      ...[...bridgedGuests(registry.instances).get("all")].flatMap(({ nics }) =>
-        routable(nics.flatMap(({ ip }) => ip ?? [])),
-      ),
+      ...routable(guestNics.flatMap(({ ip }) => ip ?? [])),
     ]),
-    directPorts: facts.hasDirectDatabases ? rangesOf(replicaPortsOf(registry)) : [],
+    guests: sorted(guestNics.map(({ mac }) => mac)),
+    directPorts: facts.hasDirectDatabases ? rangesOf(replicaPorts) : [],
     publicPorts,
     fixedPorts: fixed.flatMap(({ peer, port }) =>
       (addresses[peer] ?? []).filter((one) => familyOf(one) === "ipv4").map((address) => ({ address, port })),
     ),
     resolver: facts.resolver,
     containers: attached.map(([uuid, one]) => containerOf(view, facts, uuid, one)),
-    services: sorted(names.keys()).map((name) => ({
-      address: names.get(name) ?? "",
-      ...serviceOf(view, name, listeners, reach),
-    })),
+    services,
     published,
+    targets: sorted(Object.values(known)),
     applicationPorts: rangesOf(APPLICATION_RANGES, open),
     programs: instancesOn(registry, self.peer)
       .instances.filter(({ uuid }) => !Object.hasOwn(facts.attachments, uuid))
@@ -130,7 +149,7 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
         ports: [facts.ownPorts.get(one.uuid) ?? [], namedPortsOf(registry, one)].flat(),
       })),
   };
-  return { plan, known: reach.found, addresses };
+  return { plan, known, addresses };
 }
 
 /** Agents with loopback addresses record no subnet, since they need no tunnel. */
@@ -156,11 +175,10 @@ function routable(texts: readonly string[]): string[] {
 }
 
 function tunnelOf(
-  { registry }: ClusterView,
-  facts: NetworkFacts,
+  { tunnel, self, narrow }: NetworkFacts,
   links: ReadonlyMap<Member, PeerLink>,
+  ports: Tunnel["ports"],
 ): Tunnel | null {
-  const { tunnel, self, narrow } = facts;
   // An address has one peer. A host that has failed may have left its own to another.
   const byAddress = new Map(
     [...links]
@@ -174,7 +192,7 @@ function tunnelOf(
     const mtu = narrow.includes(network.tunnel.key) ? leastMtuOf(address) : tunnel.mtu;
     return [{ ...network.tunnel, address, subnet: network.subnet, isRouted: link === "tunnel", mtu }];
   });
-  return { ...tunnel, ports: tunneledRangesOf(registry, facts), peers };
+  return { ...tunnel, ports, peers };
 }
 
 function containerOf(
@@ -213,9 +231,9 @@ export function endedFlowsOf(
     new Set([...(plan?.services ?? []), ...(plan?.published ?? [])].flatMap(({ backends }) => backends));
   const containersIn = (plan: NetworkPlan | null): Set<string> =>
     new Set(plan?.containers.map(({ address }) => address));
-  const left = [...backendsIn(before).difference(backendsIn(after))];
+  const lost = [...new Set(before?.targets).difference(new Set(after.targets))].filter(isLost);
   return {
-    udp: left,
-    all: [...containersIn(before).difference(containersIn(after)), ...left.filter(isLost)],
+    pending: [...backendsIn(before).difference(backendsIn(after))],
+    all: [...containersIn(before).difference(containersIn(after)), ...lost],
   };
 }

@@ -1,19 +1,15 @@
 import { freePorts, NODE_PORTS } from "#shared/databases/plans/port-allocation.ts";
 import { privatePortsOf } from "#shared/databases/proxy/private-ports.ts";
-import { fixedPortOf, INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
-import { isBridgedGuest, fixedAddressOf, resolveNic } from "#shared/instances/nics.ts";
+import { APPLICATION_RANGES, fixedPortOf, INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
 import { HTTP_PORT, HTTPS_PORT } from "#shared/model/https.ts";
 import type { PortRange } from "#shared/model/network-plan.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { claimedNodePorts, claimedPorts } from "#shared/registry/queries/database-claims.ts";
 import { databaseNamed, databases } from "#shared/registry/queries/databases.ts";
-import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { sitesOf } from "#shared/registry/queries/sites.ts";
 import { targetsOf } from "#shared/registry/queries/workload-references.ts";
-import { ADDRESS_PORTS } from "#shared/registry/records/address.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { balancerOf } from "#shared/scaling-groups/health-check.ts";
 import { rangesOf } from "./port-ranges.ts";
@@ -28,9 +24,6 @@ type State = Readonly<RegistryState>;
  */
 const SPARE_REPLICA_PORTS = 100;
 const UNPRIVILEGED_PORT_MIN = 1024;
-const ADDRESS_RANGE = { first: ADDRESS_PORTS.first, last: ADDRESS_PORTS.first + ADDRESS_PORTS.count - 1 };
-
-export const APPLICATION_RANGES = [INSTANCE_PORTS, ADDRESS_RANGE];
 
 export interface PortFacts {
   /** The ports of listeners that stay open: the agent's, and other programs' in muster's ranges. */
@@ -78,34 +71,22 @@ export function namedPortsOf(registry: State, instance: Instance): number[] {
 /** @param published The ports that users have opened on this host. */
 export function privateRangesOf(
   registry: State,
-  self: Member,
   facts: PortFacts,
+  replicaPorts: readonly number[],
   published: readonly number[],
 ): PortRange[] {
   const proxied = facts.hasPrivateProxyPorts ? privatePortsOf(registry) : [];
   const ports = [
     // A declared replica listens where its host's settings say, and has clients of its own.
-    ...replicaPortsOf(registry).filter((port) => port >= NODE_PORTS.first && port <= NODE_PORTS.last),
+    ...replicaPorts.filter((port) => port >= NODE_PORTS.first && port <= NODE_PORTS.last),
     ...registry.addresses.values().map(({ port }) => port),
     ...proxied,
     ...facts.discoveryPorts,
   ];
-  const ofGuests = instancesOn(registry, self.peer)
-    .instances.filter((one) => hasUnknownAddress(registry, self, one))
-    .flatMap((one) => namedPortsOf(registry, one));
   return rangesOf(
     [INSTANCE_PORTS, ...ports.filter((port) => port >= UNPRIVILEGED_PORT_MIN)],
-    [...published, ...facts.openPorts, ...ofGuests],
+    [...published, ...facts.openPorts],
   );
-}
-
-/** Whether an instance is a guest on a bridge that obtains its own IP address, so that no rule can name it. */
-function hasUnknownAddress(registry: State, host: Member, instance: Instance): boolean {
-  if (!isBridgedGuest(instance)) return false;
-  const bridged = instance.nics
-    .map((nic) => resolveNic(registry, host, nic))
-    .filter(({ link }) => link !== "");
-  return bridged.some((nic) => fixedAddressOf(nic, bridged) === null);
 }
 
 /** Returns the ports of all replicas, including those that a host's settings declare. */
@@ -121,6 +102,7 @@ export function replicaPortsOf(registry: State): number[] {
 export function tunneledRangesOf(
   registry: State,
   { discoveryPorts, hasDirectDatabases }: PortFacts,
+  replicaPorts: readonly number[],
 ): PortRange[] {
   return rangesOf(
     [
@@ -128,8 +110,8 @@ export function tunneledRangesOf(
       ...fixedPortsOf(registry).map(({ port }) => port),
       ...claimedPorts(registry),
       ...discoveryPorts,
-      ...replicaPortsOf(registry),
+      ...replicaPorts,
     ],
-    hasDirectDatabases ? replicaPortsOf(registry) : [],
+    hasDirectDatabases ? replicaPorts : [],
   );
 }

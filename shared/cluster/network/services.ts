@@ -8,7 +8,12 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { publishersOf, templateListOf } from "#shared/registry/queries/publications.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { instancesOf, getsRequests, routesOfTarget } from "#shared/scaling-groups/address-balancers.ts";
+import {
+  getsRequests,
+  instancesOf,
+  isBalancedByRequest,
+  routesOfTarget,
+} from "#shared/scaling-groups/address-balancers.ts";
 import { isIn } from "./attachments.ts";
 
 // Where a container's names, and the published ports, lead.
@@ -18,8 +23,22 @@ export interface Reach {
   readonly reaches: (peer: string) => boolean;
   /** The last known addresses of ready containers, by instance. They stand in for a host that has not reported yet. */
   readonly known: Readonly<Record<string, string>>;
-  /** Receives the address of each ready container. */
-  readonly found: Record<string, string>;
+}
+
+interface ReadyContainer {
+  readonly instance: Instance;
+  readonly address: string;
+  /** Its host's agent does not respond. The container may still run. */
+  readonly isSilent: boolean;
+}
+
+/** A workload's containers that its load balancers would call. */
+export interface ReadyContainers {
+  readonly all: readonly ReadyContainer[];
+  /** Those that get new connections. */
+  readonly serving: readonly ReadyContainer[];
+  /** Whether `serving` is all that the load balancers would call. */
+  readonly isComplete: boolean;
 }
 
 interface Listeners {
@@ -40,7 +59,7 @@ export function serviceOf(
   view: ClusterView,
   name: string,
   at: Listeners,
-  reach: Reach,
+  ready: ReadyContainers,
 ): Omit<PlannedService, "address"> {
   const { registry } = view;
   if (isDatabaseName(registry, name)) {
@@ -50,59 +69,67 @@ export function serviceOf(
   }
   const [target, port] = [addressTargetOf(registry, name), registry.addresses.get(name)?.port];
   if (target === null) return { proxy: null, backends: [] };
-  const backends = readyContainersOf(view, target, reach).map(({ address }) => address);
-  const ports = balancedPortsOf(view, target, backends.length > 0);
+  const ports = balancedPortsOf(view, target, ready);
   return {
     proxy: port === undefined || ports?.length === 0 ? null : { ports, address: at.balancer, port },
-    backends,
+    backends: ready.serving.map(({ address }) => address),
   };
 }
 
 /**
- * Returns the TCP ports of a name that go through the load balancer; null means all. A group's declared ports do, so that
- * a release can wait for their connections. So does whatever has no address that this host reaches.
+ * Returns the TCP ports of a name that go through the load balancer; null means all. HTTP that is balanced per request
+ * does. So do the declared ports while an instance has no address that this host is sure to reach.
  */
 function balancedPortsOf(
   view: ClusterView,
   target: AddressTarget,
-  hasBackends: boolean,
+  { serving, isComplete }: ReadyContainers,
 ): readonly number[] | null {
   const instances = instancesOf(view, target);
-  const declared = [...new Set(instances.flatMap(containerPortsOf))].toSorted((a, b) => a - b);
   const listensOnPort = (one: Instance): boolean =>
-    containerPortsOf(one).length === 0 && (!hasBackends || !hasOwnNetwork(one) || getsRequests(view, target));
+    containerPortsOf(one).length === 0 &&
+    (serving.length === 0 || !hasOwnNetwork(one) || getsRequests(view, target));
   if (instances.some(listensOnPort)) return null;
-  return "instance" in target && hasBackends ? [] : declared;
+  const isHttp = "group" in target && isBalancedByRequest(view, target.group);
+  const count = isComplete ? Number(isHttp) : Infinity;
+  return [...new Set(instances.flatMap((one) => containerPortsOf(one).slice(0, count)))].toSorted(
+    (a, b) => a - b,
+  );
 }
 
-/** Returns the containers of a workload that its load balancers would call. */
-function readyContainersOf(view: ClusterView, target: AddressTarget, { reaches, known, found }: Reach) {
+export function readyContainersOf(
+  view: ClusterView,
+  name: string,
+  { reaches, known }: Reach,
+): ReadyContainers {
   const { registry, membership } = view;
+  const target = isDatabaseName(registry, name) ? null : addressTargetOf(registry, name);
   const { backends, unheard } = routesOfTarget(view, target).routes;
   const routed = new Set(backends.map(({ address, port }) => `${address} ${port}`));
-  return instancesOf(view, target).flatMap((instance) => {
+  const all = instancesOf(view, target).flatMap((instance) => {
     const host = registry.members.get(assignedHostOf(instance) ?? "");
     if (host === undefined || !reaches(host.peer)) return [];
-    const report = membership
-      .view(host.peer)
-      .report?.instances?.instances.find(({ uuid }) => uuid === instance.uuid);
+    const { liveness, report: hostReport } = membership.view(host.peer);
+    const report = hostReport?.instances?.instances.find(({ uuid }) => uuid === instance.uuid);
     const isUnheard = report === undefined || report.state === "starting" || unheard === host.addr;
     const isReady = report?.state === "up" && routed.has(`${host.addr} ${report.port}`);
     const address = isReady ? report.address : isUnheard ? known[instance.uuid] : undefined;
-    if (address === undefined) return [];
-    found[instance.uuid] = address;
-    return [{ instance, address }];
+    return address === undefined ? [] : { instance, address, isSilent: liveness === "dead" };
   });
+  const responsive = all.filter(({ isSilent }) => !isSilent);
+  const serving = responsive.length > 0 ? responsive : all;
+  return { all, serving, isComplete: serving.length >= Math.max(backends.length, 1) };
 }
 
 /** Returns the ports that every host serves. During a release, the newest ready container decides where one leads. */
-export function publicationsOf(view: ClusterView, subnet: string, reach: Reach): PlannedPublication[] {
-  const ready = new Map<string, ReturnType<typeof readyContainersOf>>();
-  return publishersOf(view.registry).map(({ name, publication, publicationOf }) => {
-    const target = addressTargetOf(view.registry, name);
-    if (!ready.has(name)) ready.set(name, target === null ? [] : readyContainersOf(view, target, reach));
-    const serving = (ready.get(name) ?? [])
-      .toSorted((a, b) => b.instance.createdAt - a.instance.createdAt)
+export function publicationsOf(
+  registry: Readonly<RegistryState>,
+  subnet: string,
+  readyOf: (name: string) => ReadyContainers,
+): PlannedPublication[] {
+  return publishersOf(registry).map(({ name, publication, publicationOf }) => {
+    const serving = readyOf(name)
+      .serving.toSorted((a, b) => b.instance.createdAt - a.instance.createdAt)
       .flatMap(({ instance, address }) => {
         const own = publicationOf(instance);
         return own === undefined ? [] : [{ own, address }];

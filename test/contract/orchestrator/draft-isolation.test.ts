@@ -1,7 +1,6 @@
 import { expect, test } from "vitest";
 
-import { privateRangesOf, publicPortsOf } from "#shared/cluster/network/private-ports.ts";
-import type { Member } from "#shared/registry/records/member.ts";
+import { privateRangesOf, publicPortsOf, replicaPortsOf } from "#shared/cluster/network/private-ports.ts";
 import { proxyAccessOf } from "#shared/databases/connection-url.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
@@ -134,7 +133,7 @@ async function observe(running: RunningDatabases) {
     return { ...diff, notes: notes.filter((note) => !draftNotes.includes(note)) };
   };
   const facts = { openPorts: [], discoveryPorts: [], hasPrivateProxyPorts: true, hasDirectDatabases: false };
-  const ranges = privateRangesOf(state, { peer: "" } as Member, facts, publicPortsOf(state));
+  const ranges = privateRangesOf(state, facts, replicaPortsOf(state), publicPortsOf(state));
   const guarded = { has: (port: number) => ranges.some(([first, last]) => first <= port && port <= last) };
   const seen = {
     exported,

@@ -46,9 +46,11 @@ const BINDING = {
 } as const;
 
 const openRequests: { local: BusyBackends | null } = { local: null };
+const network = { subnet: null, catchUp: async () => {} };
 const host = {
   balancerOffer: {} as BalancerOffer,
   notify: (): void => {},
+  pidOf: async () => null,
   report: undefined as BalancerReport | undefined,
   reportBalancing: (report: BalancerReport | undefined): void => void (host.report = report),
   onChange(listener: () => void): Disposable {
@@ -131,7 +133,7 @@ afterEach(async () => {
 });
 
 async function start(clock: SystemClock = new NoResyncClock()): Promise<void> {
-  const deps = { registry, membership, clock, log, self: SELF, openRequests };
+  const deps = { registry, membership, clock, log, self: SELF, openRequests, network };
   balancers = await Balancers.open(
     { ...deps, host, secrets: { open: () => null, onKey: () => new DisposableStack() } },
     settings,

@@ -27,6 +27,7 @@ const lacksTools = TOOLS.some((name) => spawnSync("which", [name]).status !== 0)
 const [FRONT, LOCAL, REMOTE, SERVICE] = ["10.208.16.10", "10.208.17.11", "10.208.32.12", "10.208.0.5"];
 const UDP = { protocol: "udp" };
 const HEALS = { timeout: 20_000 };
+const LARGE_ECHO = `timeout 4 bash -c 'exec 3<>/dev/tcp/${SERVICE}/80; head -c 200000 /dev/zero >&3 & head -c 200000 <&3 | wc -c' || true`;
 
 const tunnelTo = (peer: LabHost, changes: Partial<TunnelPeer> = {}): Tunnel => ({
   port: 9445,
@@ -134,6 +135,52 @@ describe
 
       await two.apply({ tunnel: tunnelTo(one), admitted: ["203.0.113.8/30"] });
       expect(await stranger.call(two.address, 20_000)).toBe("two 20000 203.0.113.9");
+      await two.apply({ guests: ["aa:00:00:00:00:01"] });
+      expect(await stranger.call(two.address, 20_000)).toBe("none");
+      await two.apply({ guests: [await stranger.run("cat /sys/class/net/eth0/address")] });
+      expect(await stranger.call(two.address, 20_000)).toBe("two 20000 203.0.113.9");
+    });
+
+    test("works between IPv6 addresses", async ({ expect }) => {
+      using lab = new NetworkLab();
+      const { one, two, stranger, front, first, second } = await twoApplications(lab);
+      const [ONE, TWO] = ["2001:db8::1", "2001:db8::2"];
+      for (const [host, address] of [
+        [one, ONE],
+        [two, TWO],
+        [stranger, "2001:db8::9"],
+      ] as const)
+        await host.run(`ip address add ${address}/64 dev eth0 nodad`);
+      await one.apply({ ...first, address: ONE, tunnel: tunnelTo(two, { address: TWO }) });
+      await two.apply({ ...second, address: TWO, tunnel: tunnelTo(one, { address: ONE }) });
+      await two.serve("two", 20_000);
+      const wire = await capture(lab);
+      await expect.poll(() => one.call(TWO, 20_000), HEALS).toBe(`two 20000 ${ONE}`);
+      expect([await front.call(SERVICE, 80), await stranger.call(TWO, 20_000)]).toEqual([
+        `remote 80 ${FRONT}`,
+        "none",
+      ]);
+      expect(await wire()).not.toContain("planted");
+    });
+
+    test("works over a VPN that has routing rules of its own", async ({ expect }) => {
+      using lab = new NetworkLab();
+      const { one, two, front, first, second } = await twoApplications(lab);
+      const ends = [
+        { host: one, peer: two, plan: first, own: "100.64.0.1", other: "100.64.0.2" },
+        { host: two, peer: one, plan: second, own: "100.64.0.2", other: "100.64.0.1" },
+      ];
+      for (const { host, peer, plan, own, other } of ends) {
+        await host.run(`ip link add vpn mtu 1280 up type vxlan id 1 dstport 4789 remote ${peer.address} dev eth0
+          ip address add ${own}/32 dev vpn; ip route add ${other} dev vpn table 52; ip rule add priority 5270 table 52`);
+        const tunnel = { ...tunnelTo(peer, { address: other, mtu: 1200 }), mtu: 1200 };
+        await host.apply({ ...plan, address: own, tunnel });
+      }
+      await two.serve("two", 20_000);
+      const wire = await capture(lab);
+      await expect.poll(() => one.call("100.64.0.2", 20_000), HEALS).toBe("two 20000 100.64.0.1");
+      expect(await front.run(LARGE_ECHO)).toBe("200000");
+      expect(await wire()).not.toContain("planted");
     });
 
     test("lets a container reach what it names at any port, by DNS too, and nothing else of the cluster", async ({
@@ -225,7 +272,7 @@ describe
       using lab = new NetworkLab();
       const { one, two, front, first, second } = await twoApplications(lab);
       const flow = { ...UDP, from: 4000 };
-      const leadTo = (backends: string[], udp: string[] = []) =>
+      const leadTo = (backends: string[], pending: string[] = []) =>
         one.apply(
           {
             ...first,
@@ -233,7 +280,7 @@ describe
               { address: SERVICE, proxy: { ports: [6379], address: "127.0.0.1", port: 15_003 }, backends },
             ],
           },
-          { udp, all: [] },
+          { pending, all: [] },
         );
       await one.serve("one", 15_003);
       expect(await front.call(SERVICE, 80, flow)).toBe(`remote 80 ${FRONT}`);
@@ -401,10 +448,9 @@ describe
       using lab = new NetworkLab();
       const { one, two, front, first, second } = await twoApplications(lab);
       await (await lab.switch).run("ip link set port2 mtu 1280");
-      const echo = `timeout 4 bash -c 'exec 3<>/dev/tcp/${SERVICE}/80; head -c 200000 /dev/zero >&3 & head -c 200000 <&3 | wc -c' || true`;
-      expect(await front.run(echo)).not.toBe("200000");
+      expect(await front.run(LARGE_ECHO)).not.toBe("200000");
       await one.apply({ ...first, tunnel: tunnelTo(two, { mtu: 1200 }) });
       await two.apply({ ...second, tunnel: tunnelTo(one, { mtu: 1200 }) });
-      expect(await front.run(echo)).toBe("200000");
+      expect(await front.run(LARGE_ECHO)).toBe("200000");
     });
   });

@@ -161,7 +161,7 @@ describe.skipIf(SKIP_REASON !== null).each([
     await expectBothContainers();
   });
 
-  test("reaches a second host through the kernel's WireGuard, also after a boot", async () => {
+  test("reaches a second host through the kernel's WireGuard, also after a boot and with its clock set back", async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-gateway-"));
     const muster = `${process.execPath} ${join(ROOT, "agent/muster.js")}`;
     const socket = `unix:${directory.path}/api.sock`;
@@ -171,8 +171,8 @@ describe.skipIf(SKIP_REASON !== null).each([
       --api-listen https://${GATEWAY_ADDRESS}:9443 --api-listen ${socket} &>/dev/null &`);
     await vi.waitFor(() => vm.runOnGateway(`${muster} join ${token} --url ${socket}`), EMULATED);
     await vm.run(`cd /srv; printf '\\n    publish: ["2222:80"]\\n' >>web.yaml; muster apply -f web.yaml`);
+    const request = `curl -sSf --noproxy '*' -m 10 ${GATEWAY_ADDRESS}:2222`;
     const expectTunnel = async (): Promise<void> => {
-      const request = `curl -sSf --noproxy '*' -m 10 ${GATEWAY_ADDRESS}:2222`;
       expect(await vi.waitFor(() => vm.runOnGateway(request), EMULATED)).toBe("muster");
       await vi.waitFor(
         () => vm.run("(muster doctor || true) | grep 'WireGuard (kernel) works to gateway'"),
@@ -182,5 +182,8 @@ describe.skipIf(SKIP_REASON !== null).each([
     await expectTunnel();
     await vm.reboot();
     await expectTunnel();
+    // The gateway now refuses the handshakes that the VM starts, as replays.
+    await vm.run("systemctl stop muster; date --set='-1 hour'; ip link delete muster-wg");
+    expect(await vi.waitFor(() => vm.runOnGateway(request), EMULATED)).toBe("muster");
   });
 });

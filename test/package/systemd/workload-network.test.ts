@@ -27,6 +27,14 @@ const serving = (release: string) => ({
     "/www/cgi-bin/client": { text: "#!/bin/sh\necho; echo $REMOTE_ADDR" },
   },
 });
+/** Speaks no HTTP. It replies to each line with its release. */
+const queueOf = (release: string) => ({
+  image: "box",
+  size: 2,
+  container_port: 7000,
+  update: { min_healthy_s: 1 },
+  command: ["nc", "-ll", "-p", "7000", "-e", "sh", "-c", `while read line; do echo ${release}; done`],
+});
 const manifestOf = (release: string) => ({
   images: {
     box: { kind: "container", file: "root.tar.gz" },
@@ -44,6 +52,7 @@ const manifestOf = (release: string) => ({
       publish: ["2222:81", "5353:53/udp", "127.0.0.1:8081:81"],
     },
     wiki: { ...serving("wiki"), size: 1, container_port: 80 },
+    queue: queueOf("one"),
   },
   instances: {
     ledger: { ...serving("ledger"), host: "h2" },
@@ -51,7 +60,7 @@ const manifestOf = (release: string) => ({
       image: "box",
       host: "h1",
       command: ["sleep", "9999"],
-      uses: ["shop", "ledger", "cache", "orders"],
+      uses: ["shop", "ledger", "cache", "orders", "queue"],
     },
     program: { image: "idle", host: "h1", env: { SHOP: { address: "shop" } } },
   },
@@ -79,6 +88,8 @@ describe.skipIf(deb === "")(
   { shuffle: false, timeout: 400_000 },
   () => {
     let hosts: SystemdHosts;
+    /** What a join has printed while the first host, and then the second, lacked WireGuard's tools. */
+    const refusals: string[] = [];
     const run = async (script: string, host = "h1") =>
       (await hosts.run(host, `cd /srv; ${FUNCTIONS}\n${script}`)).trim();
     const apply = (manifest: object) =>
@@ -104,6 +115,11 @@ describe.skipIf(deb === "")(
         }),
       );
       const joins = (await run("muster up")).match(/muster join .*/g) ?? [];
+      for (const host of ["h1", "h2"]) {
+        await run("mv /usr/bin/wg /usr/bin/wg.away", host);
+        refusals.push(await run(`${joins[0]} 2>&1 || true`, "h2"));
+        await run("mv /usr/bin/wg.away /usr/bin/wg", host);
+      }
       await run(joins[0] ?? "false", "h2");
       await run(joins[1] ?? joins[0] ?? "false", "h3");
       await untilAlive(hosts, 3);
@@ -114,6 +130,12 @@ describe.skipIf(deb === "")(
       );
     }, 900_000);
     afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+    test("no host joins over a public network without the tunnel's programs", () => {
+      expect(refusals).toEqual(
+        ["h1", "h2"].map((host) => expect.stringMatching(`${host} cannot encrypt .* wg is not installed`)),
+      );
+    });
 
     test("status and doctor find the tunnel in order", async () => {
       await run("wait_for 'muster status --check'");
@@ -143,6 +165,7 @@ describe.skipIf(deb === "")(
         "outside",
       );
       expect(clients.match(/203\.0\.113\.100/g)).toHaveLength(2);
+      expect(await run("muster scaling-groups show shop")).toMatch(/publish +2222:81, 5353:53\/udp/);
       for (const host of NAMES) {
         expect(await run("curl -sS -m 5 127.0.0.1:8081", host)).toBe(`${PLANTED} one`);
         await run(
@@ -181,7 +204,7 @@ describe.skipIf(deb === "")(
       )
         .join(" ")
         .split(/\s+/);
-      expect(addresses).toHaveLength(5);
+      expect(addresses).toHaveLength(7);
       const ports = "-p 80,81,2222,8001,8008,8080,8081,9443,9444,10000-10010,15000-20010,26379,31000-31999";
       const published = onAll(["2222/tcp", "8080/tcp"]).split(" ");
       for (const host of NAMES)
@@ -203,7 +226,7 @@ describe.skipIf(deb === "")(
             .filter((one) => !published.includes(one))
             .map((one) => one.replace(/:(10|31)\d{3}/, ":$1xxx"));
           expect(named).toEqual(
-            isFront === "1" ? ["10", "10", "31", "31"].map((one) => `203.0.113.1:${one}xxx/tcp`) : [],
+            isFront === "1" ? ["10", "10", "31", "31", "31"].map((one) => `203.0.113.1:${one}xxx/tcp`) : [],
           );
         }
       const user = "$(ps -o uid= -p $(pgrep -n -f '^python3 -m http.server'))";
@@ -238,6 +261,29 @@ describe.skipIf(deb === "")(
         );
         expect(found).toMatch(/^0\n\d{3,}$/);
       }
+    });
+
+    test("a release waits for a direct connection to a group's declared port", async () => {
+      const client = `exec 3<>/dev/tcp/$(cat /srv/queue)/7000; until [ -e /srv/end ]; do echo >&3; head -n 1 <&3; sleep 0.2; done; echo ended`;
+      await run(`front 'grep -w queue /etc/hosts' | cut -d ' ' -f 1 >queue; echo '${client}' >client.sh
+        systemd-run --quiet -p StandardOutput=file:/srv/replies nsenter --net --target $(pid_of 'sleep 9999') bash -e /srv/client.sh
+        wait_for 'grep one replies'; ! ss -Htn state established '( sport >= 31000 and sport < 32000 )' | grep 10.208`);
+      const released = apply({ scaling_groups: { queue: queueOf("two") } });
+      // Once no new connection reaches the first release, only the open one keeps its container.
+      await run(`fresh() { for _ in 1 2 3 4; do in_front bash -c "exec 3<>/dev/tcp/$(cat queue)/7000; echo >&3; head -n 1 <&3"; done | uniq; }
+        wait_for '[ "$(fresh)" = two ]'; sleep 5; touch end; wait_for 'grep ended replies'`);
+      await released;
+      expect(await run("uniq replies | xargs")).toBe("one ended");
+    });
+
+    test("the tunnel takes a smaller MTU on a path that drops large packets", async () => {
+      const rule = "INPUT -p udp -s 203.0.113.1 --dport 9445 -m length --length 1281: -j DROP";
+      await run(`iptables -I ${rule}`, "h2");
+      await run(`wait_for 'ip route show dev muster-wg | grep "mtu 1200"'
+        in_front ping -c 1 -W 3 -s 3000 $(front 'grep -w ledger /etc/hosts' | cut -d ' ' -f 1)`);
+      expect(await run("muster doctor || true")).toContain("1200");
+      await run(`iptables -D ${rule}`, "h2");
+      await run(`wait_for '! ip route show dev muster-wg | grep "mtu 1200"'`);
     });
 
     test("it works without agents, heals after a flush, works beside ufw, and returns before the workloads", async () => {
@@ -286,11 +332,18 @@ describe.skipIf(deb === "")(
       expect(await run(scan, "outside")).toBe("0");
     });
 
+    test("a change of the workloads' range needs a confirmation, and names work in the new one", async () => {
+      const change = "muster config set workload_network=172.16.0.0/12";
+      await expect(run(`${change} </dev/null`)).rejects.toThrow("--yes");
+      await run(`${change} --yes; wait_for 'front "hostname -i | grep ^172.16 && wget -T 2 -qO- ledger:81 shop:81"'
+        wait_for 'muster status --check'; ! ip route | grep 10.208`);
+    });
+
     test("the package's removal leaves no rule, route or device", async () => {
       const leftovers =
         await run(`pkill -f ^python3./srv/echo || true; apt-get remove -y muster >/dev/null; set +e
       wait_for '! ip link | grep muster-c'
-      nft list tables | grep muster; ip rule | grep ^49; ip route show table all | grep 10.208; ip link | grep -E 'muster-(wg|in)'
+      nft list tables | grep muster; ip rule | grep ^49; ip route show table all | grep -E '10.208|172.16'; ip link | grep -E 'muster-(wg|in)'
       iptables -S | grep muster; grep -x 1 /proc/sys/net/ipv4/conf/public0/forwarding; true`);
       expect(leftovers).toBe("");
     });

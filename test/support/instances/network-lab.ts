@@ -49,7 +49,7 @@ try:
     print(one.recv(99).decode().split("\n")[0])
 except OSError: print("none")`;
 
-const NO_FLOWS: EndedFlows = { udp: [], all: [] };
+const NO_FLOWS: EndedFlows = { pending: [], all: [] };
 
 /** A network namespace, with a mount namespace for its own /run and /sys. */
 export class Machine {
@@ -123,6 +123,7 @@ export class LabHost extends Machine {
       tunnel: null,
       privatePorts: [[15_000, 20_099]],
       admitted: [],
+      guests: [],
       directPorts: [],
       publicPorts: [],
       fixedPorts: [],
@@ -130,6 +131,7 @@ export class LabHost extends Machine {
       containers: [],
       services: [],
       published: [],
+      targets: [],
       applicationPorts: [[15_000, 19_999]],
       programs: [],
       ...changes,

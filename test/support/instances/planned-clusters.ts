@@ -56,3 +56,16 @@ export function clusterWith(
   const { view } = plan(clusterViewOf(log, [makeHostView(host), makeHostView(host)]), { images: IMAGES });
   return plan(view, manifest).view;
 }
+
+/** Gives each host's agent a listener. */
+export function withListener(
+  view: ClusterView,
+  listener: { readonly port: number; readonly address?: string; readonly setting?: string },
+): ClusterView {
+  const listeners = [{ address: "0.0.0.0", setting: "api_listen", ...listener }];
+  const hostView: ClusterView["membership"]["view"] = (peer) => {
+    const { report, liveness } = view.membership.view(peer);
+    return { liveness, report: report && { ...report, listeners } };
+  };
+  return { ...view, membership: { view: hostView } };
+}

@@ -97,8 +97,10 @@ async function applicationOf(
   const isRouted =
     remoteAddress !== undefined && (familyOf(remoteAddress) === "ipv4" || familyOf(member.addr) === "ipv6");
   const joinedFrom = isRouted ? await deps.transport.sourceAddressFor?.(remoteAddress) : null;
+  const addresses = addressesOf(deps, identity, joinedFrom);
+  await deps.requireTunnel?.(member.name, [addresses.addr]);
   return {
-    member: { ...member, ...addressesOf(deps, identity, joinedFrom) },
+    member: { ...member, ...addresses },
     ...(uid === undefined ? {} : { want_uid: uid }),
     ...(overrideRackId === undefined ? {} : { override_rack_id: overrideRackId }),
     ...(clusterName === undefined ? {} : { cluster_name: clusterName }),

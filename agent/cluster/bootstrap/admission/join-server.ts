@@ -23,6 +23,7 @@ import {
   type JoinDryRunResult,
   type JoinResult,
 } from "#agent/cluster/bootstrap/protocol/join-messages.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { protocolViolation, receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
 import type { LoginThrottle, JoinProofs, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -55,6 +56,7 @@ export interface JoinServerDeps extends ServedClusterDeps, KnownKeyDeps {
   readonly loginThrottle: LoginThrottle;
   readonly log: Log;
   readonly isAlive: (peer: MemberId) => boolean;
+  readonly requireTunnel?: BootstrapDeps["requireTunnel"];
 }
 
 export interface JoinServerOptions {
@@ -153,6 +155,8 @@ export class JoinServer {
       const { peer: id } = hello.member;
       const version = versionOf(registry.state, "members", id);
       await refuseKnownKey(this.#deps, hello.member);
+      const own = registry.state.members.get(this.#deps.self);
+      if (own) await this.#deps.requireTunnel?.(own.name, [own.addr, hello.member.addr]);
       const { state } = registry;
       refuseIneligible({ state, isAlive }, hello);
       const admitted = checkAdmission(state, command, logTime(state, clock.now()));

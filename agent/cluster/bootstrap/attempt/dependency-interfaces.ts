@@ -61,6 +61,8 @@ export interface BootstrapDeps {
   readonly dataDir?: string;
   /** Directory of the API's Unix socket. Absent if there is no socket or it is inside the data directory. */
   readonly socketDirectory?: string;
+  /** Rejects if this host, of the given name, must not talk to or from these addresses. */
+  readonly requireTunnel?: (name: string, addresses: readonly string[]) => Promise<void>;
   /** Compression for registry transfers. Defaults to zstd. */
   readonly compression?: CopyCompression;
   /** Generates the id of a new cluster. Default: a random UUID. */

@@ -8,7 +8,7 @@ const [OWN, OTHER] = ["10.208.16.0/22", "10.208.20.0/22"];
 /** Has a value in every field. */
 const NETWORK: HostNetwork = {
   privateKey: keyOf(1),
-  ended: { udp: ["10.208.20.8"], all: ["10.208.20.9"] },
+  ended: { pending: ["10.208.20.8"], all: ["10.208.20.9"] },
   plan: {
     address: "10.0.0.1",
     subnet: OWN,
@@ -24,6 +24,7 @@ const NETWORK: HostNetwork = {
     },
     privatePorts: [[15_000, 20_099]],
     admitted: ["10.8.0.0/24", "fd00::/8"],
+    guests: ["aa:00:00:00:00:01"],
     directPorts: [[20_000, 20_099]],
     publicPorts: [8080],
     fixedPorts: [{ address: "10.0.0.2", port: 2222 }],
@@ -45,6 +46,7 @@ const NETWORK: HostNetwork = {
       },
     ],
     published: [{ protocol: "udp", port: 53, to: 53, isLoopback: false, backends: ["10.208.16.2"] }],
+    targets: ["10.208.20.2"],
     applicationPorts: [[15_000, 19_999]],
     programs: [{ uuid: "a", ports: [31_000] }],
   },

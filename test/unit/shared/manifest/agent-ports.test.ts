@@ -1,18 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import { portFor } from "#shared/databases/plans/port-allocation.ts";
-import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { clusterWith, HOST, plan } from "#test/support/instances/planned-clusters.ts";
-
-/** Gives each host's agent a listener. */
-function withListener(view: ClusterView, port: number, address = "0.0.0.0"): ClusterView {
-  const listeners = [{ address, port, setting: "api_listen" }];
-  const hostView: ClusterView["membership"]["view"] = (peer) => {
-    const { report, liveness } = view.membership.view(peer);
-    return { liveness, report: report && { ...report, listeners } };
-  };
-  return { ...view, membership: { view: hostView } };
-}
+import { clusterWith, HOST, plan, withListener } from "#test/support/instances/planned-clusters.ts";
 
 const group = (spec: object) => ({ scaling_groups: { web: { image: "app", ...spec } } });
 const instance = (spec: object) => ({ instances: { one: { image: "app", ...spec } } });
@@ -30,26 +19,26 @@ describe.each([
 ])("%s", (_what, manifest) => {
   test("cannot be an agent's, whether it is new or changed", () => {
     for (const view of [clusterWith(), clusterWith(manifest(8080))])
-      expect(() => plan(withListener(view, 9443), manifest(9443))).toThrow(
+      expect(() => plan(withListener(view, { port: 9443 }), manifest(9443))).toThrow(
         /port 9443 is muster's own on .*api_listen/,
       );
   });
 
   test("that it already has does not block other changes", () => {
-    const view = withListener(clusterWith(manifest(8008)), 8008);
+    const view = withListener(clusterWith(manifest(8008)), { port: 8008 });
     expect(plan(view, manifest(8008, { health: "/up" })).changes).toHaveLength(1);
   });
 });
 
 test("a site needs port 443, unless the load balancer has another address than the agent", () => {
   const site = group({ https: "shop.test" });
-  expect(() => plan(withListener(clusterWith(), 443), site)).toThrow("port 443 is muster's own");
+  expect(() => plan(withListener(clusterWith(), { port: 443 }), site)).toThrow("port 443 is muster's own");
   const elsewhere = clusterWith({}, { host: { ...HOST, balancer: "10.0.0.7" } });
-  expect(plan(withListener(elsewhere, 443, "10.0.0.8"), site).changes).toHaveLength(1);
+  expect(plan(withListener(elsewhere, { port: 443, address: "10.0.0.8" }), site).changes).toHaveLength(1);
 });
 
 test("a database cannot have an agent's port, and is not given one", () => {
-  const view = withListener(clusterWith(), 10_000);
+  const view = withListener(clusterWith(), { port: 10_000 });
   const databases = { cache: { engine: "redis", port: 10_000 } };
   expect(() => plan(view, { databases })).toThrow("port 10000 is muster's own");
   expect(portFor(view, { first: 10_000, last: 19_999 })).toBe(10_001);

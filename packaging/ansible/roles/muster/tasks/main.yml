@@ -24,7 +24,7 @@
     # Upgrade one host at a time, so that the cluster keeps its quorum.
     - name: Install the package and wait for the agent
       ansible.builtin.shell: |
-        apt-get install --yes --option Dpkg::Options::=--force-confold /var/cache/muster.deb
+        apt-get install --yes --install-recommends --option Dpkg::Options::=--force-confold /var/cache/muster.deb
         until muster status | grep -Eq '^(cluster +none|writes +yes)'; do sleep 0.5; done
       environment:
         DEBIAN_FRONTEND: noninteractive

@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { RootAccess } from "#agent/host/network/root-access.ts";
 import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
 import { WorkloadNetwork } from "#agent/host/network/workload-network.ts";
-import { hasNetworkTools } from "#agent/host/programs/container-runtimes.ts";
+import { hasNetworkTools } from "#agent/host/network/network-tools.ts";
 import { NO_TUNNEL, type NetworkPlan } from "#agent/ports/privileged.ts";
 import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";

@@ -6,13 +6,16 @@ import { describe, expect, test } from "vitest";
 import { withAttachment } from "#shared/cluster/network/attachments.ts";
 import { endedFlowsOf, planNetwork, type NetworkFacts } from "#shared/cluster/network/host-plan.ts";
 import { rangesOf } from "#shared/cluster/network/port-ranges.ts";
+import type { MemberView } from "";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { HostAddress } from "#shared/model/host-facts.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { blockOf, chooseRange } from "#shared/model/network-range.ts";
+import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { makeFacts } from "#test/support/host-facts-builder.ts";
 import {
@@ -23,6 +26,7 @@ import {
 } from "#test/support/instances/instance-builders.ts";
 import { LargeNetwork } from "#test/support/instances/large-network.ts";
 import { keyOf, networkFactsOf, registerNetworks } from "#test/support/instances/network-facts.ts";
+import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 import { makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 
 const plannedOn = (view: ClusterView, facts: Partial<NetworkFacts> = {}) =>
@@ -159,6 +163,7 @@ describe("the admitted sources", () => {
     const nics = makeInstanceSpec(1).nics.map((nic) => ({
       ...nic,
       link: "br0",
+      mac: "aa:00:00:00:00:01",
       ip: "192.168.5.9",
     })) as Instance["nics"];
     addInstance(log, 1, { kind: "vm", nics });
@@ -180,6 +185,7 @@ describe("the admitted sources", () => {
       "2001:db8::3",
       "203.0.113.3",
     ]);
+    expect(plan.guests).toEqual(["aa:00:00:00:00:01"]);
     expect(planOf(log, { addresses }).admitted).toContain("198.51.100.2");
   });
 });
@@ -291,8 +297,8 @@ describe("a name", () => {
     expect(plannedWith({}, null, { known }).plan).toEqual(plan);
     const stopped = plannedWith({}, { ...UP, state: "down" }, { known }).plan;
     expect([endedFlowsOf(plan, stopped, () => false), endedFlowsOf(plan, stopped, () => true)]).toEqual([
-      { udp: [ADDRESS], all: [] },
-      { udp: [ADDRESS], all: [ADDRESS] },
+      { pending: [ADDRESS], all: [] },
+      { pending: [ADDRESS], all: [ADDRESS] },
     ]);
   });
 
@@ -304,6 +310,51 @@ describe("a name", () => {
       udp,
     ]);
     expect(plannedWith({ publish }, UP, { listeningPorts: [53, 2222] }).plan.published).toEqual([udp]);
+  });
+});
+
+describe("a group's name", () => {
+  const [NEAR, FAR] = ["10.208.16.7", "10.208.20.7"];
+  const attachments = withAttachment({}, "10.208.16.0/22", { uuid: "i-1", ports: [], uses: ["farm"] });
+
+  /** The group has a container on each of two hosts. */
+  function planWith({
+    isHttp = false,
+    liveness = "alive" as MemberView["liveness"],
+    isFarGone = false,
+  } = {}) {
+    const log = withScalingGroup("senlin.policy.loadbalance-1.3", {
+      pool: { protocol: isHttp ? "HTTP" : "TCP" },
+      vip: { protocol_port: 8080 },
+    });
+    registerNetworks(log);
+    const { state } = log;
+    state.addresses.set("farm", { name: "farm", port: 31_000 });
+    state.scalingGroups.set("farm", { ...state.scalingGroups.get("farm"), desiredState: {} } as ScalingGroup);
+    const [near, far] = nodesOfCluster(state, "farm").map(({ instance: uuid, port }, at) => {
+      const fields = { kind: "container", container_port: [80, 22], host: `peer-${at + 1}` };
+      state.instances.set(uuid, { ...state.instances.get(uuid), ...fields } as Instance);
+      const report = { uuid, state: "up", memory: 0, vcpus: 1, why: "", port: port ?? 0 } as const;
+      return makeHostView({ instances: [{ ...report, address: at === 0 ? NEAR : FAR }] });
+    });
+    const [, second] = nodesOfCluster(state, "farm");
+    if (isFarGone && second) state.groupNodes.set(second.id, { ...second, status: "error" });
+    return plannedOn(clusterViewOf(log, [near, far && { ...far, liveness }]), { attachments }).plan;
+  }
+
+  test("leads straight to its containers, except for HTTP that is balanced per request", () => {
+    expect(planWith().services).toMatchObject([{ proxy: null, backends: [NEAR, FAR] }]);
+    expect(planWith({ isHttp: true }).services).toMatchObject([
+      { proxy: { ports: [80] }, backends: [NEAR, FAR] },
+    ]);
+  });
+
+  test("avoids a silent host, whose connections end only once its container counts as failed", () => {
+    const [before, silent] = [planWith(), planWith({ liveness: "dead" })];
+    expect(silent.services).toMatchObject([{ proxy: { ports: [22, 80] }, backends: [NEAR] }]);
+    expect(endedFlowsOf(before, silent, () => true)).toEqual({ pending: [FAR], all: [] });
+    const failed = planWith({ liveness: "dead", isFarGone: true });
+    expect(endedFlowsOf(silent, failed, () => true)).toEqual({ pending: [], all: [FAR] });
   });
 });
 
