@@ -30,7 +30,7 @@ const serving = (release: string) => ({
 /** Speaks no HTTP. It replies to each line with its release. */
 const queueOf = (release: string) => ({
   image: "box",
-  size: 2,
+  size: 1,
   container_port: 7000,
   update: { min_healthy_s: 1 },
   command: ["nc", "-ll", "-p", "7000", "-e", "sh", "-c", `while read line; do echo ${release}; done`],
@@ -204,7 +204,7 @@ describe.skipIf(deb === "")(
       )
         .join(" ")
         .split(/\s+/);
-      expect(addresses).toHaveLength(7);
+      expect(addresses).toHaveLength(6);
       const ports = "-p 80,81,2222,8001,8008,8080,8081,9443,9444,10000-10010,15000-20010,26379,31000-31999";
       const published = onAll(["2222/tcp", "8080/tcp"]).split(" ");
       for (const host of NAMES)

@@ -6,7 +6,6 @@ import { describe, expect, test } from "vitest";
 import { withAttachment } from "#shared/cluster/network/attachments.ts";
 import { endedFlowsOf, planNetwork, type NetworkFacts } from "#shared/cluster/network/host-plan.ts";
 import { rangesOf } from "#shared/cluster/network/port-ranges.ts";
-import type { MemberView } from "";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { HostAddress } from "#shared/model/host-facts.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
@@ -320,7 +319,7 @@ describe("a group's name", () => {
   /** The group has a container on each of two hosts. */
   function planWith({
     isHttp = false,
-    liveness = "alive" as MemberView["liveness"],
+    liveness = "alive" as "alive" | "dead",
     isFarGone = false,
   } = {}) {
     const log = withScalingGroup("senlin.policy.loadbalance-1.3", {
