@@ -1,11 +1,12 @@
 import { readFile } from "node:fs/promises";
 import { endianness } from "node:os";
 
-import { allListeners } from "#agent/host/supervision/listening-sockets.ts";
+import { allListeners, boundUdpPorts } from "#agent/host/supervision/listening-sockets.ts";
 import { isWorkloadDevice } from "#agent/lib/workload-devices.ts";
 import { UNIT_USERS } from "#agent/privileged/unit-users.ts";
 import { INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
 import type { Subnet } from "#shared/lib/ip-address.ts";
+import { hostPortOf } from "#shared/model/published-ports.ts";
 import { hasNetworkTools, whyNoTunnelTools } from "./network-tools.ts";
 
 /** What the workloads' network must know about this machine. */
@@ -19,8 +20,8 @@ export interface MachineFacts {
   readonly resolver: string | null;
   /** The ports of the instances' range at which other users' programs listen. */
   readonly foreignPorts: readonly number[];
-  /** All TCP ports with a listener. */
-  readonly listeningPorts: readonly number[];
+  /** All ports with a listener, such as `53/udp`. */
+  readonly listeningPorts: readonly string[];
 }
 
 const ETHERNET_MTU = 1500;
@@ -30,11 +31,12 @@ const ROUTE_SIZE_MAX = 2 ** 24;
 const read = (path: string): Promise<string> => readFile(path, "utf8").catch(() => "");
 
 export async function readMachineFacts(nic: string | undefined): Promise<MachineFacts> {
-  const [mtu, routes, resolvers, listeners] = await Promise.all([
+  const [mtu, routes, resolvers, listeners, udpPorts] = await Promise.all([
     nic === undefined ? "" : read(`/sys/class/net/${nic}/mtu`),
     read("/proc/net/route"),
     read("/etc/resolv.conf"),
     allListeners(),
+    boundUdpPorts(),
   ]);
   const isForeign = (uid: number): boolean => uid !== process.getuid?.() && uid < UNIT_USERS.first;
   const [, resolver = null] = /^\s*nameserver\s+(127(?:\.\d{1,3}){3}|0\.0\.0\.0)\b/m.exec(resolvers) ?? [];
@@ -44,7 +46,10 @@ export async function readMachineFacts(nic: string | undefined): Promise<Machine
     nicMtu: Number(mtu) || ETHERNET_MTU,
     routes: parseRoutes(routes),
     resolver: resolver === "0.0.0.0" ? "127.0.0.1" : resolver,
-    listeningPorts: listeners.map(({ port }) => port),
+    listeningPorts: [
+      ...listeners.map(({ port }) => hostPortOf({ port, protocol: "tcp" })),
+      ...udpPorts.map((port) => hostPortOf({ port, protocol: "udp" })),
+    ],
     foreignPorts: listeners.flatMap(({ port, uid }) =>
       isForeign(uid) && port >= INSTANCE_PORTS.first && port <= INSTANCE_PORTS.last ? port : [],
     ),

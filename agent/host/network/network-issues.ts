@@ -1,6 +1,7 @@
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import type { NetworkPlan } from "#shared/model/network-plan.ts";
 import { blockOf, overlap } from "#shared/model/network-range.ts";
+import { hostPortOf } from "#shared/model/published-ports.ts";
 import { hasDatabases } from "#shared/registry/queries/databases.ts";
 import { memberWithKey } from "#shared/registry/queries/member-networks.ts";
 import { publishersOf } from "#shared/registry/queries/publications.ts";
@@ -50,10 +51,10 @@ function whyOverlapping({ plan, machine }: Observed): string | null {
 }
 
 function whyUnpublished({ state, machine }: Observed): string | null {
-  const taken = publishersOf(state).find(
-    ({ publication: { protocol, port } }) => protocol === "tcp" && machine?.listeningPorts.includes(port),
+  const taken = publishersOf(state).find(({ publication }) =>
+    machine?.listeningPorts.includes(hostPortOf(publication)),
   );
   return taken === undefined
     ? null
-    : `another program listens at port ${taken.publication.port}, which ${taken.name} publishes`;
+    : `another program listens at port ${hostPortOf(taken.publication)}, which ${taken.name} publishes`;
 }

@@ -28,6 +28,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { familyOf, isLoopback } from "#shared/lib/ip-address.ts";
 import type { NetworkPlan } from "#shared/model/network-plan.ts";
 import { blockOf, chooseRange, subnetFor } from "#shared/model/network-range.ts";
+import { hostPortOf } from "#shared/model/published-ports.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { clusterRangeOf, memberWithKey } from "#shared/registry/queries/member-networks.ts";
 import { publishersOf } from "#shared/registry/queries/publications.ts";
@@ -296,9 +297,10 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   /** Reads the machine's facts again if they are old, or were read for another address or other published ports. */
   async #readMachine(): Promise<void> {
     const [{ registry, clock }, nic] = [this.#deps, this.#nic()];
-    const subject = [nic, ...publishersOf(registry.state).map(({ publication }) => publication.port)].join(
-      " ",
-    );
+    const subject = [
+      nic,
+      ...publishersOf(registry.state).map(({ publication }) => hostPortOf(publication)),
+    ].join(" ");
     if (this.#machine?.subject === subject && clock.monotonicMs() - this.#machine.atMs < MACHINE_EVERY_MS)
       return;
     this.#machine = { ...(await readMachineFacts(nic)), subject, atMs: clock.monotonicMs() };

@@ -41,6 +41,14 @@ export async function allListeners(): Promise<readonly PortListener[]> {
   return (await Promise.all(TCP_TABLES.map(listenersIn))).flat();
 }
 
+/** Returns the ports of the UDP sockets that are not connected to one peer. */
+export async function boundUdpPorts(): Promise<number[]> {
+  const ports = [];
+  for (const path of ["/proc/net/udp", "/proc/net/udp6"])
+    for await (const { local, state } of rowsOf(path)) if (state !== ESTABLISHED) ports.push(portOf(local));
+  return ports;
+}
+
 /** Returns the listener that receives connections to `address` (the most specific match), or null. */
 export function listenerFor(listeners: readonly Listener[], address: string): Listener | null {
   const own = normalizeAddress(address);

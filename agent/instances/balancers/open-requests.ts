@@ -77,12 +77,8 @@ export class OpenRequests {
       if (!hasFinished(poll) && nowMs >= poll.dueMs) this.#refresh(poll, peer, cluster.id);
       return !hasFinished(poll);
     };
-    if (
-      balancerHostsOf(view, cluster)
-        .filter((peer) => isPending(peer))
-        .some(isAsked)
-    )
-      return true;
+    const pending = balancerHostsOf(view, cluster).filter((peer) => isPending(peer));
+    if (pending.some(isAsked)) return true;
     // The container's host counts direct connections. Only a count from after all hosts have stopped opening them is final.
     const host = directlyCalledHostOf(view, cluster, node);
     return host !== null && isAsked(host) && isPending(host, node.id);

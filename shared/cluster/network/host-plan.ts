@@ -3,14 +3,9 @@ import { APPLICATION_RANGES } from "#shared/instances/fixed-ports.ts";
 import { isBridgedGuest } from "#shared/instances/nics.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { canonicalAddress, familyOf, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
-import type {
-  EndedFlows,
-  NetworkPlan,
-  PlannedContainer,
-  PlannedPublication,
-  Tunnel,
-} from "#shared/model/network-plan.ts";
+import type { EndedFlows, NetworkPlan, PlannedContainer, Tunnel } from "#shared/model/network-plan.ts";
 import { rangeOf, serviceBlockOf, subnetFor } from "#shared/model/network-range.ts";
+import { hostPortOf } from "#shared/model/published-ports.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -47,8 +42,8 @@ export interface NetworkFacts extends PortFacts, Pick<LinkFacts, "proven"> {
   readonly narrow: readonly string[];
   /** The networks of `workload_ports_from`. */
   readonly networks: readonly string[];
-  /** The TCP ports with a listener, which a `publish` must not take over. */
-  readonly listeningPorts: readonly number[];
+  /** The ports with a listener, such as `53/udp`, which a `publish` must not take over. */
+  readonly listeningPorts: readonly string[];
   readonly proxyAddress: string;
   readonly resolver: string | null;
   readonly attachments: Attachments;
@@ -93,10 +88,10 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
   const attached = Object.entries(facts.attachments).filter(([, { address }]) => isIn(subnet, address));
   const names = new Map(attached.flatMap(([, { services }]) => Object.entries(services)));
   const listeners = { balancer: self.addr, proxy: facts.proxyAddress };
-  const isFree = ({ protocol, port }: PlannedPublication): boolean =>
-    protocol === "udp" || !facts.listeningPorts.includes(port);
   const [published, publicPorts] = [
-    publicationsOf(registry, subnet, readyOf).filter(isFree),
+    publicationsOf(registry, subnet, readyOf).filter(
+      (one) => !facts.listeningPorts.includes(hostPortOf(one)),
+    ),
     publicPortsOf(registry),
   ];
   const services = sorted(names.keys()).map((name) => ({

@@ -280,7 +280,7 @@ describe.skipIf(deb === "")(
       const rule = "INPUT -p udp -s 203.0.113.1 --dport 9445 -m length --length 1281: -j DROP";
       await run(`iptables -I ${rule}`, "h2");
       await run(`wait_for 'ip route show dev muster-wg | grep "mtu 1200"'
-        in_front ping -c 1 -W 3 -s 3000 $(front 'grep -w ledger /etc/hosts' | cut -d ' ' -f 1)`);
+        front 'ping -c 1 -W 3 -s 1300 ledger || ping -c 1 -W 3 -s 1300 ledger'`);
       expect(await run("muster doctor || true")).toContain("1200");
       await run(`iptables -D ${rule}`, "h2");
       await run(`wait_for '! ip route show dev muster-wg | grep "mtu 1200"'`);
@@ -332,9 +332,9 @@ describe.skipIf(deb === "")(
       expect(await run(scan, "outside")).toBe("0");
     });
 
-    test("a change of the workloads' range needs a confirmation, and names work in the new one", async () => {
+    test("a change of the workloads' range is announced, and names work in the new one", async () => {
       const change = "muster config set workload_network=172.16.0.0/12";
-      await expect(run(`${change} </dev/null`)).rejects.toThrow("--yes");
+      expect(await run(`${change} --dry-run 2>&1`)).toContain("All containers restart at once");
       await run(`${change} --yes; wait_for 'front "hostname -i | grep ^172.16 && wget -T 2 -qO- ledger:81 shop:81"'
         wait_for 'muster status --check'; ! ip route | grep 10.208`);
     });

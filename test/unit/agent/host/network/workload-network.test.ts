@@ -1,3 +1,5 @@
+import { createSocket } from "node:dgram";
+import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -116,6 +118,20 @@ describe.skipIf(!hasNetworkTools())("a host's network", () => {
     await network.start(INSTANCES, { isMember: true });
     expect(plans).toHaveLength(3);
     expect(plans[2]).toEqual(plans[1]);
+  });
+
+  test("leaves a published UDP port to the program that has it, and says so", async () => {
+    const [log, instance] = withContainer();
+    await using socket = createSocket("udp4").bind(0, "127.0.0.1");
+    await once(socket, "listening");
+    const taken = `${socket.address().port}/udp`;
+    log.state.instances.set(instance.uuid, { ...instance, publish: [taken, "1/udp"] });
+    await using network = open(log);
+    await network.start(INSTANCES, { isMember: true });
+    expect(plans.at(-1)?.published).toMatchObject([{ port: 1 }]);
+    expect(network.issues[0]?.why).toBe(
+      `another program listens at port ${taken}, which ${instance.name} publishes`,
+    );
   });
 
   test("is removed from a host that has left", async () => {

@@ -308,7 +308,12 @@ describe("a name", () => {
       { protocol: "tcp", port: 2222, to: 22, isLoopback: false, backends: [ADDRESS] },
       udp,
     ]);
-    expect(plannedWith({ publish }, UP, { listeningPorts: [53, 2222] }).plan.published).toEqual([udp]);
+    const publishedBeside = (...listeningPorts: string[]) =>
+      plannedWith({ publish }, UP, { listeningPorts }).plan.published;
+    expect([publishedBeside("53/tcp", "2222/tcp"), publishedBeside("53/udp", "2222/tcp")]).toEqual([
+      [udp],
+      [],
+    ]);
   });
 });
 
@@ -317,11 +322,7 @@ describe("a group's name", () => {
   const attachments = withAttachment({}, "10.208.16.0/22", { uuid: "i-1", ports: [], uses: ["farm"] });
 
   /** The group has a container on each of two hosts. */
-  function planWith({
-    isHttp = false,
-    liveness = "alive" as "alive" | "dead",
-    isFarGone = false,
-  } = {}) {
+  function planWith({ isHttp = false, liveness = "alive" as "alive" | "dead", isFarGone = false } = {}) {
     const log = withScalingGroup("senlin.policy.loadbalance-1.3", {
       pool: { protocol: isHttp ? "HTTP" : "TCP" },
       vip: { protocol_port: 8080 },
