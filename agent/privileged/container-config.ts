@@ -17,6 +17,7 @@ import { bridgePortCommands } from "./tap-devices.ts";
 // from the agent runs outside the container.
 
 const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
+const NETWORK_SCRIPT = fileURLToPath(new URL("./container-network.sh", import.meta.url));
 export const CHECK_SCRIPT = fileURLToPath(new URL("./check.pl", import.meta.url));
 export const EXEC_SCRIPT = fileURLToPath(new URL("./exec.pl", import.meta.url));
 export const RUNTIMES = ["runc", "crun"] as const;
@@ -34,7 +35,6 @@ const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /** Capabilities that a container has over its own files, users and processes. */
 const CAPABILITIES =
   "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP SETFCAP SYS_CHROOT NET_BIND_SERVICE";
-const NETWORK_CAPABILITIES = "NET_ADMIN NET_RAW";
 /** Unprivileged system calls that expose kernel attack surface and that programs can do without. */
 const BLOCKED_SYSCALLS =
   "add_key bpf clone3 io_uring_enter io_uring_register io_uring_setup keyctl perf_event_open request_key userfaultfd";
@@ -46,6 +46,8 @@ const NETWORK_SYSCTLS = {
   "net.ipv4.ping_group_range": "0 65535",
 };
 const [EPERM, ENOSYS] = [1, 38];
+const [AF_INET, AF_PACKET, SOCK_PACKET] = [2, 17, 10];
+const [INT_MASK, SOCK_TYPE_MASK] = [0xff_ff_ff_ff, 0xf];
 const CLONE_NEWUSER = 0x10_00_00_00;
 
 export const mountPointOf = (index: number): string => (index === 0 ? "/" : `/mnt/disk${index}`);
@@ -89,9 +91,7 @@ function linkOf({ address, subnet, tag }: ContainerNetwork): string {
   return `${address} ${gatewayOf(subnet)} ${namesOf(tag).container}${numberIn(subnet, address)}`;
 }
 
-/**
- * The container's name resolves to its addresses or, as in Debian, to a loopback address of its own.
- */
+/** The container's name resolves to its addresses or, as in Debian, to a loopback address of its own. */
 function hostsFileOf({ hostname, cards: nics, network }: Container): string {
   const names = [...new Set([hostname, hostname.split(".")[0]])].join(" ");
   const addresses = network ? [network.address] : nics.flatMap(({ address }) => address?.split("/")[0] ?? []);
@@ -103,12 +103,15 @@ function hostsFileOf({ hostname, cards: nics, network }: Container): string {
 function configOf(container: Container, { command, variables, environment: own }: Run): object {
   const { hostname, cards: nics, network, process: image } = container;
   const { uid = 0, gid = 0, additionalGids = [] } = image?.user ?? {};
-  const [hasNics, isTool] = [nics.length > 0, container.root === "tools"];
-  const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
-    .split(" ")
-    .map((one) => `CAP_${one}`);
+  const [isConnected, isTool] = [hasOwnDevices(container), container.root === "tools"];
+  // BusyBox's ping needs a raw socket. Only a container on a bridge configures its own devices.
+  const capabilities = [
+    ...CAPABILITIES.split(" "),
+    ...(isConnected ? ["NET_RAW"] : []),
+    ...(nics.length > 0 ? ["NET_ADMIN"] : []),
+  ].map((one) => `CAP_${one}`);
   const ids = [{ containerID: 0, hostID: CONTAINER_IDS.first, size: CONTAINER_IDS.count }];
-  const isolated = hasNics || isTool ? ["network"] : [];
+  const isolated = isConnected || isTool ? ["network"] : [];
   const namespaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...isolated];
   const defaults = { ...variables, PATH, HOME: "/root", HOSTNAME: hostname };
   const described = Object.fromEntries(
@@ -122,9 +125,11 @@ function configOf(container: Container, { command, variables, environment: own }
     container: "muster",
     ...own,
   };
-  const hooks = nics
-    .flatMap(nicSetupCommands)
-    .map((args) => ({ path: "/usr/bin/env", args: ["env", ...args] }));
+  const connecting = network ? [[`MUSTER_NETWORK=${linkOf(network)}`, "bash", NETWORK_SCRIPT]] : [];
+  const hooks = [...connecting, ...nics.flatMap(nicSetupCommands)].map((args) => ({
+    path: "/usr/bin/env",
+    args: ["env", ...args],
+  }));
   return {
     ociVersion: "1.0.2",
     hostname,
@@ -143,19 +148,26 @@ function configOf(container: Container, { command, variables, environment: own }
     hooks: { createRuntime: hooks.map((hook) => ({ ...hook, env: [`PATH=${PATH}`] })) },
     linux: {
       namespaces: namespaces.map((type) => ({ type })),
-      sysctl: hasNics ? NETWORK_SYSCTLS : {},
+      sysctl: isConnected ? NETWORK_SYSCTLS : {},
       uidMappings: ids,
       gidMappings: ids,
       maskedPaths: ["/proc/keys", "/proc/timer_list", "/proc/sched_debug", "/sys/firmware"],
       seccomp: {
         defaultAction: "SCMP_ACT_ALLOW",
-        syscalls: [...seccompRules(), ...(isTool ? unmappedOwnerRules() : [])],
+        syscalls: [
+          ...seccompRules(),
+          ...(network ? packetSocketRules() : []),
+          ...(isTool ? unmappedOwnerRules() : []),
+        ],
       },
     },
   };
 }
 
-function mountsOf({ disks, volumes = [], files = {}, cards: nics, root }: Container): readonly object[] {
+const hasOwnDevices = ({ cards, network }: Container): boolean => cards.length > 0 || network !== undefined;
+
+function mountsOf(container: Container): readonly object[] {
+  const { disks, volumes = [], files = {}, root } = container;
   const fresh = (type: string, destination: string, ...options: string[]): object => {
     return { type, source: type, destination, options: ["nosuid", ...options] };
   };
@@ -171,7 +183,9 @@ function mountsOf({ disks, volumes = [], files = {}, cards: nics, root }: Contai
     // container.sh replaces this mode with the owner and the mode in the image.
     fresh("tmpfs", "/run", "nodev", "mode=755", "tmpcopyup"),
     // Only a container with its own network namespace may mount its own sysfs.
-    nics.length > 0 ? fresh("sysfs", "/sys", "nodev", "noexec", "ro") : bound("/sys", "/sys", "noexec", "ro"),
+    hasOwnDevices(container)
+      ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
+      : bound("/sys", "/sys", "noexec", "ro"),
     // Of /sys/fs, a container sees only its own cgroup, in which runtimes such as Java's read their limits.
     fresh("tmpfs", "/sys/fs", "nodev", "noexec", "mode=755", "size=4k"),
     ...(existsSync("/sys/fs/cgroup/cgroup.controllers")
@@ -204,6 +218,19 @@ function seccompRules(): readonly object[] {
     { names: BLOCKED_SYSCALLS.split(" "), action: "SCMP_ACT_ERRNO", errnoRet: ENOSYS },
     { names: ["clone", "unshare"], action: "SCMP_ACT_ERRNO", errnoRet: EPERM, args },
   ];
+}
+
+/** Blocks packet sockets, a large part of the kernel that only DHCP clients and sniffers need, in both of their forms. */
+function packetSocketRules(): readonly object[] {
+  const is = (index: number, mask: number, value: number) => ({
+    index,
+    value: mask,
+    valueTwo: value,
+    op: "SCMP_CMP_MASKED_EQ",
+  });
+  return [[is(0, INT_MASK, AF_PACKET)], [is(0, INT_MASK, AF_INET), is(1, SOCK_TYPE_MASK, SOCK_PACKET)]].map(
+    (args) => ({ names: ["socket"], action: "SCMP_ACT_ERRNO", errnoRet: EPERM, args }),
+  );
 }
 
 /** Makes it a no-op to give a file an owner or group that containers lack, so that such an image can be unpacked. */

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Part of container.sh. Gives a container a network of its own: the namespace /run/network, a veth pair, and a name
-# server. All of it ends with the container's PID namespace. The host's side is in network/.
+# Connects a container's network namespace: a veth pair, and a name server. Both end with container.sh's PID namespace.
+# The host's side is in network/. container.sh calls `prepareNetwork`, and the runtime then runs this file as a hook.
 # MUSTER_NETWORK holds the container's address, its gateway, and the name of its device on the host.
 
 GATEWAY_MAC=fe:00:00:00:00:01 CONTAINER_MAC=02:00:00:00:00:02
@@ -10,23 +10,20 @@ NAME_SERVER=127.0.0.11 NAME_SERVER_PORT=61053
 
 read -r address gateway veth <<<"$MUSTER_NETWORK"
 
-# The namespace belongs to the host's root user, so the container cannot reconfigure it.
+inside() { nsenter --net --target "$pid" "$@"; }
+
 createLink() {
-	: >/run/network
-	unshare --net=/run/network sh -ec "cd $IPV4; echo 0 >ip_unprivileged_port_start
-		echo 0 2147483647 2>/dev/null >ping_group_range || true"
 	# The kernel keeps a former container's namespace until its connections have closed.
 	[ ! -e "$IPV4/conf/$veth" ] || ip link delete "$veth" 2>/dev/null || true
 	ip -batch - <<-END
-		link add $veth address $GATEWAY_MAC type veth peer name eth0 address $CONTAINER_MAC netns /run/network
+		link add $veth address $GATEWAY_MAC type veth peer name eth0 address $CONTAINER_MAC netns $pid
 		link set $veth addrgenmode none
 		link set $veth up
 		address add $gateway dev $veth scope link
 		neighbour add $address lladdr $CONTAINER_MAC dev $veth
 		route add $address dev $veth
 	END
-	nsenter --net=/run/network ip -batch - <<-END
-		link set lo up
+	inside ip -batch - <<-END
 		link set eth0 addrgenmode none
 		link set eth0 up
 		address add $address dev eth0
@@ -58,33 +55,43 @@ upstreamOf() {
 # Starts dnsmasq, which resolves the names of /run/hosts, and passes others to the servers of /run/upstream. As under
 # Docker it has another port than 53, which stays free for the container. Returns once queries would get a response.
 startNameServer() {
-	nsenter --net=/run/network nft "table ip names { chain output { type nat hook output priority -100;
+	local name names
+	# A query for a name's IPv6 address gets an empty response, instead of the outside's denial that the name exists.
+	local_names=()
+	while read -r _ names; do for name in $names; do local_names+=("--local=/$name/"); done; done </run/hosts
+	inside nft "table ip names { chain output { type nat hook output priority -100;
 		ip daddr $NAME_SERVER meta l4proto { tcp, udp } th dport 53 dnat to $NAME_SERVER:$NAME_SERVER_PORT; }; }" &
 	local rules=$!
 	runNameServer
 	wait $rules
 	{
 		while sleep 2; do [ -e "/proc/$(</run/dnsmasq.pid)" ] || runNameServer || true; done
-	} >/dev/null 2>&1 &
+	} </dev/null >/dev/null 2>&1 &
 }
 
 runNameServer() {
-	nsenter --net=/run/network dnsmasq --conf-file=/dev/null --user=nobody --group=nogroup --pid-file=/run/dnsmasq.pid \
+	inside dnsmasq --conf-file=/dev/null --user=nobody --group=nogroup --pid-file=/run/dnsmasq.pid \
 		--listen-address=$NAME_SERVER --port=$NAME_SERVER_PORT --bind-interfaces --log-facility=/dev/null \
 		--no-hosts --addn-hosts=/run/hosts --resolv-file=/run/upstream --no-poll --cache-size=0 "${local_names[@]}"
 }
 
-# Creates the network, and changes $resolver of container.sh to use it.
-createNetwork() {
-	local name
+# Changes $resolver of container.sh to use the name server.
+prepareNetwork() {
 	warnOfDroppingChains &
-	createLink
 	resolver=$(upstreamOf "$resolver" "${upstream:-}")
 	hash dnsmasq 2>/dev/null || return 0
 	printf '%s\n' "$resolver" >/run/upstream
-	# A query for a name's IPv6 address gets an empty response, instead of the outside's denial that the name exists.
-	local_names=()
-	for name in $MUSTER_HOSTS; do [[ $name == *:* || $name =~ ^[0-9.]+$ ]] || local_names+=("--local=/$name/"); done
-	startNameServer
 	resolver=$(echo "nameserver $NAME_SERVER" && sed -nE '/^\s*(search|domain|options)\s/p' <<<"$resolver")
 }
+
+# A hook reads the container's state.
+if [ "${BASH_SOURCE[0]}" = "$0" ]; then
+	set -e
+	[[ $(cat) =~ \"pid\":\ *([0-9]+) ]]
+	pid=${BASH_REMATCH[1]}
+	inside ip link set lo up
+	createLink &
+	link=$!
+	[ ! -e /run/upstream ] || startNameServer
+	wait $link
+fi

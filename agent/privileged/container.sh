@@ -100,7 +100,7 @@ printf '%s\n' "$MUSTER_HOSTS" >hosts
 if [ -n "$MUSTER_NETWORK" ]; then
 	# shellcheck source=container-network.sh
 	. "${0%/*}/container-network.sh"
-	createNetwork
+	prepareNetwork
 fi
 printf '%s\n' "$resolver" >resolv.conf
 
@@ -163,8 +163,6 @@ case $runtime in
 runc) run=(runc --root /run/state --rootless=true) ;;
 crun) run=(crun --root /run/state --cgroup-manager=disabled) ;;
 esac
-# The container inherits the namespace, since `runc exec` could not join it from the container's user namespace.
-[ -z "$MUSTER_NETWORK" ] || run=(nsenter --net=/run/network "${run[@]}")
 perl "${0%/*}/exec.pl" "${1%/*}" "${run[@]}" &
 # Many images log to /dev/stdout. They can open a pipe with this mode, but not the journal's socket.
 { chmod 666 /proc/self/fd/1 && exec "${run[@]}" run --no-new-keyring guest; } 2>&1 | cat

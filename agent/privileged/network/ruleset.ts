@@ -130,10 +130,15 @@ function filterChains({ subnet, serviceBlock }: NetworkPlan, names: NetworkNames
   const [containers, tunnel] = [`"${names.container}*"`, `"${names.tunnel}"`];
   const isNamed = "ct original ip saddr . ct original ip daddr @uses accept";
   return {
+    // A container has raw sockets, and a forged packet must not even touch a tracked connection.
+    forged: [
+      "type filter hook prerouting priority raw",
+      `iifname != ${containers} accept`,
+      "meta nfproto ipv6 drop",
+      "fib saddr . iif oif missing drop",
+    ],
     arriving: [
       "type filter hook prerouting priority mangle",
-      `iifname ${containers} meta nfproto ipv6 drop`,
-      `iifname ${containers} ct state new fib saddr . iif oif missing drop`,
       // `route_localnet` would otherwise open the host's loopback.
       `iifname "${names.prefix}*" ip daddr 127.0.0.0/8 drop`,
       `iifname ${tunnel} ct mark set ct mark | ${MARKS.tunnel}`,

@@ -266,6 +266,21 @@ describe
       ).toEqual(["none", "none", "none"]);
     });
 
+    test("drops a container's packets that claim another's address, also in an open flow", async ({
+      expect,
+    }) => {
+      using lab = new NetworkLab();
+      const { stranger, front, local } = await twoApplications(lab);
+      await stranger.serve("outside", 80);
+      const wire = await capture(lab);
+      expect(await front.call(stranger.address, 80, { ...UDP, from: 4000 })).toBe("outside 80 203.0.113.1");
+      const send = (text: string, from: string) =>
+        `python3 -c 'import socket; it = socket.socket(type=2); it.bind(("${from}", 4000)); it.sendto(b"${text}", ("${stranger.address}", 80))'`;
+      await local.run(`ip address add ${FRONT} dev lo; ${send("forged", FRONT)}; ${send("honest", LOCAL)}`);
+      await expect.poll(wire).toContain("honest");
+      expect(await wire()).not.toContain("forged");
+    });
+
     test("moves a name's flows to its new container, serves a container's own name, and asks the receiving host", async ({
       expect,
     }) => {

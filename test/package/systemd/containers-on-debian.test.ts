@@ -18,7 +18,7 @@ const SKIP_REASON = deb === "" ? "the package is not built" : debianVmSkipReason
 if (SKIP_REASON !== null) process.stderr.write(`tests in Debian VMs are skipped: ${SKIP_REASON}\n`);
 
 /** Emulation is many times slower than a real machine. */
-const EMULATED = { timeout: 300_000, interval: 1000 };
+const EMULATED = { timeout: 900_000, interval: 1000 };
 const [PORT, DOCKER_PORT] = [8080, 8081];
 const MANIFEST = `
 images:
@@ -180,6 +180,7 @@ describe.skipIf(SKIP_REASON !== null).each([
       );
     };
     await expectTunnel();
+    expect(await inside(`ping -c 1 ${GATEWAY_ADDRESS}`)).toContain("1 packets received");
     await vm.reboot();
     await expectTunnel();
     // The gateway now refuses the handshakes that the VM starts, as replays.

@@ -159,6 +159,17 @@ describe.skipIf(deb === "")(
       ]);
     });
 
+    test("a container pings, and sees only its own devices, which it can neither change nor sniff", async () => {
+      const output =
+        await run(`front 'for at in ledger cache 203.0.113.100; do ping -c 1 -W 3 $at | grep -c "bytes from"; done
+        ls /sys/class/net | grep -E "^(eth|public|muster)"; ip link set eth0 down 2>&1; arping -c 1 ledger 2>&1; true'`);
+      expect(output.split("\n")).toEqual([
+        ..."1 1 1 eth0".split(" "),
+        expect.stringContaining("Operation not permitted"),
+        expect.stringContaining("socket: Operation not permitted"),
+      ]);
+    });
+
     test("every host serves what is published, and a host with a container shows it the client", async () => {
       const clients = await run(
         "for n in 1 2 3; do curl -sS -m 5 203.0.113.$n:2222/cgi-bin/client; done",
@@ -335,7 +346,7 @@ describe.skipIf(deb === "")(
     test("a change of the workloads' range is announced, and names work in the new one", async () => {
       const change = "muster config set workload_network=172.16.0.0/12";
       expect(await run(`${change} --dry-run 2>&1`)).toContain("All containers restart at once");
-      await run(`${change} --yes; wait_for 'front "hostname -i | grep ^172.16 && wget -T 2 -qO- ledger:81 shop:81"'
+      await run(`${change} --yes; wait_for 'front "hostname -i | grep ^172.16 && timeout 5 wget -qO- http://ledger:81/ http://shop:81/"'
         wait_for 'muster status --check'; ! ip route | grep 10.208`);
     });
 

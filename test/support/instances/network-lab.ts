@@ -146,9 +146,11 @@ export class LabHost extends Machine {
 
   /** Runs the script that gives a container its network. The result also has the container's /etc/resolv.conf. */
   async container(address: string, { hosts = "", resolver = "" } = {}): Promise<Machine> {
-    const script = `mount -t tmpfs run /run; echo "$MUSTER_HOSTS" >/run/hosts; upstream=''; . "$0"; createNetwork
+    const script = `mount -t tmpfs run /run; echo "$MUSTER_HOSTS" >/run/hosts; upstream=''; . "$1"; prepareNetwork
+      exec 4< <(exec unshare --net sh -c 'echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range; echo $$; exec sleep 999')
+      read -r pid <&4; echo "{\\"pid\\":$pid}" | bash "$1"
       echo "$resolver" >/run/resolv.conf; mount --bind /run/resolv.conf /etc/resolv.conf
-      exec nsenter --net=/run/network sh -c 'echo; exec sleep 999'`;
+      exec nsenter --net --target $pid sh -c 'echo; exec sleep 999'`;
     const link = `${address} ${gatewayOf(this.subnet)} muster-${this.#tag}c${numberIn(this.subnet, address)}`;
     const variables = [`MUSTER_NETWORK=${link}`, `MUSTER_HOSTS=${hosts}`, `resolver=${resolver}`];
     const isolated = [
@@ -160,6 +162,7 @@ export class LabHost extends Machine {
       "bash",
       "-ec",
       script,
+      "bash",
       CONTAINER_SCRIPT,
     ];
     const { child, line } = await this.#lab.start([...variables, ...this.enter, ...isolated]);
