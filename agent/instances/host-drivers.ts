@@ -185,11 +185,12 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     memo: join(dataDir, "container-runtime"),
   };
   let hasFailedProbe = false;
+  let attempt: "first" | "later" = "first";
   const findRuntime = async (level: "info" | "warn") => {
     try {
       const installed = await findRuntimes(isService);
-      return await findWorkingRuntime(tools, installed, probe).catch((error: unknown) => {
-        hasFailedProbe = true;
+      return await findWorkingRuntime(tools, installed, probe, attempt).catch((error: unknown) => {
+        [hasFailedProbe, attempt] = [true, "later"];
         throw error;
       });
     } catch (error) {

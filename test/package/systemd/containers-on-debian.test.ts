@@ -17,8 +17,8 @@ const deb = uncompressedPackage();
 const SKIP_REASON = deb === "" ? "the package is not built" : debianVmSkipReason();
 if (SKIP_REASON !== null) process.stderr.write(`tests in Debian VMs are skipped: ${SKIP_REASON}\n`);
 
-/** Emulation is many times slower than a real machine. */
-const EMULATED = { timeout: 900_000, interval: 1000 };
+/** Emulation is many times slower than a real machine, and each poll takes its share of the VM's one CPU. */
+const EMULATED = { timeout: 900_000, interval: 10_000 };
 const [PORT, DOCKER_PORT] = [8080, 8081];
 const MANIFEST = `
 images:

@@ -7,8 +7,8 @@ import { currentBoot } from "#agent/host/supervision/process-identity.ts";
 import { createDisk, EMPTY_DISK_BYTES } from "./ext4-disks.ts";
 import { clearToolContainer, runToolContainer, toolDisk } from "./tool-container.ts";
 
-/** Includes the start of the unit, which is slow on a host that is still booting. */
-const PROBE_TIMEOUT_MS = 30_000;
+/** The agent's start waits for the first attempt. Later ones wait longer, so that a slow host gets containers at all. */
+const PROBE_TIMEOUT_MS = { first: 30_000, later: 300_000 };
 
 /**
  * Returns the first runtime that can actually run a container on this host. If none can, rejects with the first
@@ -21,13 +21,14 @@ export async function findWorkingRuntime(
   runner: Runner,
   runtimes: readonly Container["runtime"][],
   { directory, memo }: Readonly<Record<"directory" | "memo", string>>,
+  attempt: keyof typeof PROBE_TIMEOUT_MS,
 ): Promise<Container["runtime"]> {
   const cached = await readFile(memo, "utf8").catch(() => "");
   const known = runtimes.find((runtime) => cached === `${currentBoot()} ${runtime}`);
   if (known !== undefined) return known;
   const failures = [];
   for (const runtime of runtimes) {
-    const failure = await runProbe(runner, runtime, directory);
+    const failure = await runProbe(runner, runtime, directory, PROBE_TIMEOUT_MS[attempt]);
     if (failure === null) {
       await writeFile(memo, `${currentBoot()} ${runtime}`, { mode: 0o600 });
       return runtime;
@@ -37,9 +38,9 @@ export async function findWorkingRuntime(
   throw new Error(failures[0]);
 }
 
-async function runProbe(runner: Runner, runtime: Container["runtime"], directory: string) {
+async function runProbe(runner: Runner, runtime: Container["runtime"], directory: string, timeoutMs: number) {
   const disk = toolDisk(directory, "root");
-  const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS);
+  const signal = AbortSignal.timeout(timeoutMs);
   await clearToolContainer(runner, directory);
   try {
     await mkdir(directory, { recursive: true, mode: 0o700 });
