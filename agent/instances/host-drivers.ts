@@ -6,6 +6,7 @@ import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Image, ImageSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
+import type { InstanceNetwork } from "#agent/ports/network.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
 import { findQemu, readCpuFlags, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
@@ -58,6 +59,7 @@ interface Deps {
   readonly timings?: Timings;
   readonly onEnd: (uuid: string) => void;
   readonly images?: Pick<RegistryImages, "imageSettings" | "fetch">;
+  readonly network?: Pick<InstanceNetwork, "permit">;
 }
 
 interface Options {
@@ -164,7 +166,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     scratchFor: (disk: string) => cache.scratchFor(disk),
   };
   const taps = new TapDevices({ privileged }, { host: self });
-  const machines = new QemuDriver({ runner, images, taps, ports }, driverOptions);
+  const machines = new QemuDriver({ runner, images, taps, ports, network: deps.network }, driverOptions);
   const unpacked = new UnpackedImages(
     { runner: tools, images },
     {

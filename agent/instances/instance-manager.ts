@@ -139,7 +139,7 @@ interface Deps extends Pick<StepDeps, "keepOutput"> {
   /** Both are omitted if instances get nothing from the registry's images and secrets. */
   readonly images?: RegistryImages;
   readonly environment?: EnvironmentResolver;
-  readonly network?: Pick<InstanceNetwork, "expose">;
+  readonly network?: Pick<InstanceNetwork, "expose" | "permit">;
 }
 
 interface Options {

@@ -16,6 +16,8 @@ export interface InstanceNetwork {
   ): Promise<ContainerNetwork>;
   /** Resolves once any other instance of this host may reach what it names. */
   admit(instance: Instance): Promise<void>;
+  /** Lets a VM's QEMU connect to a private port of the hosts, until the result is disposed of. Open connections stay. */
+  permit(uuid: string, port: number): Promise<Disposable>;
   /** Resolves once the rules follow the registry as it is now, or have failed. */
   catchUp(): Promise<void>;
   /** Opens a private port to everyone, for a listener that authenticates its clients. */

@@ -75,6 +75,7 @@ function withoutDefaults<T extends Values>(options: T, memory: unknown, diskCoun
     disk_template: diskCount > 0 || isSet(options["volumes"]) ? "file" : "diskless",
     disk_format: "raw",
     container_port: 0,
+    host_network: false,
     auto_balance: true,
   };
   return compact(compact(options, defaults));

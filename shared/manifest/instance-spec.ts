@@ -148,6 +148,7 @@ export function instanceDefaults(
     disk_template,
     nics: [{}],
     container_port: 0,
+    host_network: false,
     auto_balance: true,
     state: "up",
   };

@@ -96,6 +96,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   readonly #changes: Debouncer;
   readonly #monitor: TunnelMonitor;
   readonly #exposed = new Set<number>();
+  readonly #permits = new Set<NetworkFacts["permits"][number]>();
   #instances: Pick<LocalInstances, "reports"> | null = null;
   #wasMember = false;
   /** Whether the registry has caught up since the agent started. Until then it may lack members and workloads. */
@@ -226,6 +227,18 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     if (this.#applied && (lacksRule || former !== undefined)) await this.#settle();
   }
 
+  async permit(uuid: string, port: number): Promise<Disposable> {
+    const permit = { uuid, port };
+    this.#permits.add(permit);
+    if (this.#applied) await this.#settle();
+    return {
+      [Symbol.dispose]: () => {
+        this.#permits.delete(permit);
+        this.refresh();
+      },
+    };
+  }
+
   async catchUp(): Promise<void> {
     if (this.#applied && this.#plannedIndex < this.#deps.registry.state.index) await this.#settle();
   }
@@ -343,6 +356,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
         resolver: machine.resolver,
         listeningPorts: machine.listeningPorts,
         ownPorts,
+        permits: [...this.#permits],
       },
     );
     // Until the registry is current, the stored plan knows more, except about containers that have started since.

@@ -49,6 +49,8 @@ export interface NetworkFacts extends PortFacts, Pick<LinkFacts, "proven"> {
   readonly attachments: Attachments;
   /** The port of each instance that runs here. */
   readonly ownPorts: ReadonlyMap<string, number>;
+  /** The ports to which VMs are about to send their disks. */
+  readonly permits: readonly { readonly uuid: string; readonly port: number }[];
   /** See `Reach`. */
   readonly known: Reach["known"];
   /** The last known addresses of each host. They stand in for a host that has not reported yet. */
@@ -141,7 +143,11 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
       .instances.filter(({ uuid }) => !Object.hasOwn(facts.attachments, uuid))
       .map((one) => ({
         uuid: one.uuid,
-        ports: [facts.ownPorts.get(one.uuid) ?? [], namedPortsOf(registry, one)].flat(),
+        ports: [
+          facts.ownPorts.get(one.uuid) ?? [],
+          namedPortsOf(registry, one),
+          facts.permits.flatMap(({ uuid, port }) => (uuid === one.uuid ? port : [])),
+        ].flat(),
       })),
   };
   return { plan, known, addresses };

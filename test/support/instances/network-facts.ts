@@ -30,6 +30,7 @@ export function networkFactsOf(self: Member, changes: Partial<NetworkFacts> = {}
     resolver: null,
     attachments: {},
     ownPorts: new Map(),
+    permits: [],
     known: {},
     addresses: {},
     ...changes,

@@ -15,6 +15,7 @@ import type { InstancePortAllocator } from "#agent/instances/drivers/port-alloca
 import type { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
+import type { InstanceNetwork } from "#agent/ports/network.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import {
   firmwareOf,
@@ -57,6 +58,7 @@ interface Deps {
   readonly images: Pick<ImageCache, "find">;
   readonly taps: TapDevices;
   readonly ports: InstancePortAllocator;
+  readonly network?: Pick<InstanceNetwork, "permit"> | undefined;
 }
 
 /** The parameters of one migration, shared by its source and target hosts. */
@@ -196,7 +198,8 @@ export class QemuDriver implements Driver {
     options: MigrationOptions,
   ): Promise<number> {
     await this.snapshots.interrupt(uuid, "the VM is migrating");
-    return this.#vms.withMonitor(uuid, async (monitor, home) => {
+    using _permit = await this.#deps.network?.permit(uuid, at.disks);
+    return await this.#vms.withMonitor(uuid, async (monitor, home) => {
       const vmState = await this.#vms.require(uuid);
       await this.#vms.put(uuid, { ...vmState, migration: session.part });
       return migrateOut(monitor, { at, ...(await this.#channelOf(vmState.machine, session, home)) }, options);
@@ -246,6 +249,7 @@ export class QemuDriver implements Driver {
       disks: async () => (await this.#vms.require(uuid)).machine.disks,
       writeKey: (key) => writeKey(home, this.#vms.files["replica-key"], key),
       socket: this.#vms.files.changes,
+      permit: async (port) => this.#deps.network?.permit(uuid, port),
     });
   }
 

@@ -51,3 +51,13 @@ test("only a container with its own network publishes ports", () => {
   expect(refused({ image: "app" })).toThrow("only a container");
   expect(refused({ host_network: true })).toThrow("opens its ports there");
 });
+
+test("a plan names no network field that the manifest leaves out, or sets to its default", () => {
+  for (const manifest of [instance, group]) {
+    const fields = plan(clusterWith(), manifest("one", {})).changes.flatMap((change) => change.fields);
+    expect(JSON.stringify(fields)).not.toMatch(/host_network|publish|aliases/);
+    expect(plan(clusterWith(manifest("one", {})), manifest("one", { host_network: false })).changes).toEqual(
+      [],
+    );
+  }
+});

@@ -134,6 +134,18 @@ describe.skipIf(!hasNetworkTools())("a host's network", () => {
     );
   });
 
+  test("lets a VM reach another host's port only while it sends its disks there", async () => {
+    const [log, instance] = withContainer();
+    log.state.instances.set(instance.uuid, { ...instance, kind: "vm" });
+    await using network = open(log);
+    await network.start(INSTANCES, { isMember: true });
+    {
+      using _permit = await network.permit(instance.uuid, 15_007);
+      expect(plans.at(-1)?.programs).toEqual([{ uuid: instance.uuid, ports: [15_007] }]);
+    }
+    await expect.poll(() => plans.at(-1)?.programs[0]?.ports).toEqual([]);
+  });
+
   test("is removed from a host that has left", async () => {
     {
       await using former = open(withHosts(2));
