@@ -163,7 +163,8 @@ describe.skipIf(SKIP_REASON !== null).each([
 
   test("reaches a second host through the kernel's WireGuard, also after a boot and with its clock set back", async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), "muster-gateway-"));
-    const muster = `${process.execPath} ${join(ROOT, "agent/muster.js")}`;
+    // The agent needs the /proc of its PID namespace, and refuses the tests' variables.
+    const muster = `unshare --mount-proc env -i PATH="$PATH" ${process.execPath} ${join(ROOT, "agent/muster.js")}`;
     const socket = `unix:${directory.path}/api.sock`;
     await vm.run(printed("NETWORKS", "ufw allow"));
     const [token] = /muster1\.\S+/.exec(await vm.run("muster token create")) ?? [];
