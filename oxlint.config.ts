@@ -291,6 +291,7 @@ export const WALLS: Walls = {
       "#agent/host/programs/find-program.ts",
       "#agent/host/programs/qemu-detection.ts",
       "#agent/host/programs/container-runtimes.ts",
+      "#agent/host/programs/network-tools.ts",
       "#agent/host/programs/os-definition-checks.ts",
       "#agent/host/programs/lvm-requests.ts",
       "#agent/host/supervision/kill-host-processes.ts",

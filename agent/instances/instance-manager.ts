@@ -94,7 +94,7 @@ import { provisioningOf, type Provisioning } from "./provisioning.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import { InstanceBackups } from "./backups/instance-backups.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/network/network-tools.ts";
+import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/programs/network-tools.ts";
 import { ImageTaskParams, PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { NextImages } from "./images/next-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";

@@ -1,6 +1,6 @@
 import { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
 import { configuredApiNames, CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
-import { requireTunnel } from "#agent/host/network/network-tools.ts";
+import { requireTunnel } from "#agent/host/network/require-tunnel.ts";
 import type { TlsIdentity } from "#agent/api/tls/load-or-create-certificate.ts";
 import { EngineStatusCollector } from "#agent/api/engine-status-collector.ts";
 import { Listeners } from "#agent/api/socket-listeners.ts";

@@ -1,7 +1,7 @@
 import { access, constants } from "node:fs/promises";
 
 import { printLine } from "#agent/cli/output/terminal-output.ts";
-import { hasNetworkTools } from "#agent/host/network/network-tools.ts";
+import { hasNetworkTools } from "#agent/host/programs/network-tools.ts";
 import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
 import { requireVolumeSupport, createVolumeRequester } from "#agent/host/programs/lvm-requests.ts";
 import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";

@@ -1,13 +1,13 @@
 import { readFile } from "node:fs/promises";
 import { endianness } from "node:os";
 
+import { hasNetworkTools, whyNoTunnelTools } from "#agent/host/programs/network-tools.ts";
 import { allListeners, boundUdpPorts } from "#agent/host/supervision/listening-sockets.ts";
 import { isWorkloadDevice } from "#agent/lib/workload-devices.ts";
 import { UNIT_USERS } from "#agent/privileged/unit-users.ts";
 import { INSTANCE_PORTS } from "#shared/instances/fixed-ports.ts";
 import type { Subnet } from "#shared/lib/ip-address.ts";
 import { hostPortOf } from "#shared/model/published-ports.ts";
-import { hasNetworkTools, whyNoTunnelTools } from "./network-tools.ts";
 
 /** What the workloads' network must know about this machine. */
 export interface MachineFacts {

@@ -204,9 +204,8 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const { address = "", services = {} } = attachments[uuid] ?? {};
     this.#memory = { ...this.#memory, attachments };
     await this.#settle();
-    if (this.#failure !== null && this.#applied === undefined) throw new Error(this.#failure.why);
     if (this.#applied?.containers.some((one) => one.address === address) !== true)
-      throw new HostDelay("waiting for the rules of the container's network");
+      throw new HostDelay(this.#failure?.why ?? "waiting for the rules of the container's network");
     const names = Object.entries(services).map(([used, to]) =>
       hostNamesOf(registry.state, used).map((name) => ({ name, address: to })),
     );

@@ -189,7 +189,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     );
     await hosts.run(
       "h1",
-      `for _ in $(seq 100); do { ${QEMU} || ip tuntap | grep .; } || exit 0; sleep 0.2; done; exit 1`,
+      `for _ in $(seq 100); do { ${QEMU} || ip tuntap | grep -w tap; } || exit 0; sleep 0.2; done; exit 1`,
     );
   }
 

@@ -9,7 +9,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { RootAccess } from "#agent/host/network/root-access.ts";
 import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
 import { WorkloadNetwork } from "#agent/host/network/workload-network.ts";
-import { hasNetworkTools } from "#agent/host/network/network-tools.ts";
+import { hasNetworkTools } from "#agent/host/programs/network-tools.ts";
+import { HostDelay } from "#agent/lib/host-delay.ts";
 import { NO_TUNNEL, type NetworkPlan } from "#agent/ports/privileged.ts";
 import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
@@ -182,7 +183,9 @@ describe.skipIf(!hasNetworkTools())("a host's network", () => {
     await using network = open(log);
     const failures = () => network.issues.filter(({ kind }) => kind === "firewall_failed");
     await network.start(INSTANCES, { isMember: true });
-    await expect(network.attach(instance, { port: 15_000 })).rejects.toThrow("nft refused the rules");
+    await expect(network.attach(instance, { port: 15_000 })).rejects.toEqual(
+      new HostDelay("nft refused the rules"),
+    );
     expect(failures()).toEqual([{ kind: "firewall_failed", of: "", why: "nft refused the rules" }]);
     apply = working;
     await expect.poll(async () => (await clock.advance(5000), failures())).toEqual([]);

@@ -322,7 +322,7 @@ describe("a group's name", () => {
   const attachments = withAttachment({}, "10.208.16.0/22", { uuid: "i-1", ports: [], uses: ["farm"] });
 
   /** The group has a container on each of two hosts. */
-  function planWith({ isHttp = false, liveness = "alive" as "alive" | "dead", isFarGone = false } = {}) {
+  function planWith({ isHttp = false, isFarSilent = false, isFarGone = false } = {}) {
     const log = withScalingGroup("senlin.policy.loadbalance-1.3", {
       pool: { protocol: isHttp ? "HTTP" : "TCP" },
       vip: { protocol_port: 8080 },
@@ -339,7 +339,10 @@ describe("a group's name", () => {
     });
     const [, second] = nodesOfCluster(state, "farm");
     if (isFarGone && second) state.groupNodes.set(second.id, { ...second, status: "error" });
-    return plannedOn(clusterViewOf(log, [near, far && { ...far, liveness }]), { attachments }).plan;
+    return plannedOn(
+      clusterViewOf(log, [near, far && { ...far, liveness: isFarSilent ? "dead" : "alive" }]),
+      { attachments },
+    ).plan;
   }
 
   test("leads straight to its containers, except for HTTP that is balanced per request", () => {
@@ -350,10 +353,10 @@ describe("a group's name", () => {
   });
 
   test("avoids a silent host, whose connections end only once its container counts as failed", () => {
-    const [before, silent] = [planWith(), planWith({ liveness: "dead" })];
+    const [before, silent] = [planWith(), planWith({ isFarSilent: true })];
     expect(silent.services).toMatchObject([{ proxy: { ports: [22, 80] }, backends: [NEAR] }]);
     expect(endedFlowsOf(before, silent, () => true)).toEqual({ pending: [FAR], all: [] });
-    const failed = planWith({ liveness: "dead", isFarGone: true });
+    const failed = planWith({ isFarSilent: true, isFarGone: true });
     expect(endedFlowsOf(silent, failed, () => true)).toEqual({ pending: [], all: [FAR] });
   });
 });
