@@ -164,7 +164,8 @@ function configOf(container: Container, { command, variables, environment: own }
   };
 }
 
-const hasOwnDevices = ({ cards, network }: Container): boolean => cards.length > 0 || network !== undefined;
+const hasOwnDevices = ({ cards: nics, network }: Container): boolean =>
+  nics.length > 0 || network !== undefined;
 
 function mountsOf(container: Container): readonly object[] {
   const { disks, volumes = [], files = {}, root } = container;

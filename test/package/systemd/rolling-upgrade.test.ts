@@ -35,7 +35,7 @@ const WAIT_FOR_WRITES = `
   before=$(wc -l </srv/written); while [ "$(wc -l </srv/written)" -le "$before" ]; do sleep 0.1; done`;
 
 describe.skipIf(deb === "")("rolling upgrade from 0.6.0", () => {
-  const install = `${mentioned("apt-get install")} -y /srv/${basename(deb)}`;
+  const install = `${mentioned("apt-get install --install-recommends")} -y /srv/${basename(deb)}`;
   let hosts: SystemdHosts;
   beforeAll(async () => {
     await using dir = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
