@@ -1,4 +1,5 @@
-import { execFile } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempDisposable, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { isDeepStrictEqual, promisify } from "node:util";
@@ -14,9 +15,10 @@ import { LargeNetwork } from "#test/support/instances/large-network.ts";
 import { keyOf } from "#test/support/instances/network-facts.ts";
 
 const [HOSTS, CONTAINERS] = [300, 6000];
-const STARTS = 9;
-const ROUNDS = 5;
+const ROUNDS = 11;
 const MEGABYTE = 1_000_000;
+/** With both ends on one core, a call's time is its work, and not that of waking another core. */
+const PINNED = "taskset --cpu-list 0";
 
 type Run = (script: string) => Promise<string>;
 const runHere =
@@ -24,49 +26,60 @@ const runHere =
   async (script) =>
     (await promisify(execFile)("env", [...launcher, "bash", "-ec", script], { cwd })).stdout;
 
+interface Measurement {
+  readonly what: string;
+  readonly unit: string;
+  readonly take: (round: number) => Promise<number>;
+}
+
 /** The host's Redis runs in the containers' networks, so that all products carry the same calls. */
 const serverIn = (pid: string): string =>
-  `nsenter --net --target ${pid} redis-server --daemonize yes --protected-mode no --save '' >/dev/null`;
+  `${PINNED} nsenter --net --target ${pid} redis-server --daemonize yes --protected-mode no --save '' >/dev/null`;
 
-/** Prints a label and the requests per second of each round. */
-function callsFrom(pid: string, address: string, kinds: Readonly<Record<string, string>>): string {
-  const benchmark = `nsenter --net --target ${pid} redis-benchmark -h ${address} --csv`;
-  const lines = Object.entries(kinds).map(
-    ([label, flags]) => `echo ${label} $(${benchmark} ${flags} 2>/dev/null | tail -n 1 | cut -d '"' -f 4)`,
-  );
-  return `for _ in $(seq ${ROUNDS}); do ${lines.join("; ")}; done`;
-}
-const CALLS = { kept: "-c 1 -n 20000 -t ping_mbulk", fresh: "-c 1 -n 2000 -k 0 -t ping_mbulk" };
-
-function rateOf(output: string, label: string): number {
-  return median(
-    output.split("\n").flatMap((line) => (line.startsWith(`${label} `) ? Number(line.split(" ")[1]) : [])),
-  );
+/** Returns the requests per second from a container to an address. */
+async function rateOf(run: Run, pid: string, address: string, flags: string): Promise<number> {
+  const benchmark = `${PINNED} nsenter --net --target ${pid} redis-benchmark -h ${address} --csv ${flags}`;
+  return Number(await run(`${benchmark} 2>/dev/null | tail -n 1 | cut -d '"' -f 4`));
 }
 
-function reportCalls(report: Report, name: string, output: string): void {
-  report.row(`${name}, a call on an open connection`, 1e6 / rateOf(output, "kept"), "µs");
-  report.row(`${name}, a call on a new connection`, 1e6 / rateOf(output, "fresh"), "µs");
+function callsOf(name: string, run: Run, pid: string, address: string): Measurement[] {
+  return Object.entries({ "an open": "-n 4000", "a new": "-n 800 -k 0" }).map(([connection, flags]) => ({
+    what: `${name}, a call on ${connection} connection`,
+    unit: "µs",
+    take: async () => 1e6 / (await rateOf(run, pid, address, `-c 1 -t ping_mbulk ${flags}`)),
+  }));
 }
 
 /** Compares calls between containers and their start with 0.6.0 and podman's bridge, and times the plan of a large cluster. */
 export async function benchWorkloadNetwork(report: Report): Promise<void> {
   await using directory = await mkdtempDisposable("/var/tmp/muster-network-");
-  const archive = makeRootArchive(directory.path);
-  report.chapter("containers that call Redis by name, with one client; the median of five rounds");
-  process.env["MUSTER_TEST_UNCOMPRESSED_DEB"] ??= await currentPackage();
-  await measurePackage(report, "muster", archive, await currentPackage());
-  await measurePackage(report, "muster 0.6.0", archive, await packReleased(directory.path));
-  await measurePodman(
-    report,
-    runHere(directory.path, "unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc"),
-  );
+  await measureProducts(report, directory.path);
   await measurePlans(report, directory.path);
 }
 
-async function measurePackage(report: Report, name: string, archive: string, deb: string): Promise<void> {
+async function measureProducts(report: Report, directory: string): Promise<void> {
   await using stack = new AsyncDisposableStack();
+  const archive = makeRootArchive(directory);
+  report.chapter(
+    `containers that call Redis by name, with one client; the median of ${ROUNDS} rounds, taken in turns`,
+  );
+  process.env["MUSTER_TEST_UNCOMPRESSED_DEB"] ??= await currentPackage();
+  const [current, former] = await Promise.all([
+    currentPackage().then((deb) => startPackage(stack, "muster", archive, deb)),
+    packReleased(directory).then((deb) => startPackage(stack, "muster 0.6.0", archive, deb)),
+  ]);
+  const calls = [...current.calls, ...former.calls, ...(await startPodman(stack, directory))];
+  for (const measurements of [calls, [current.start, former.start]]) {
+    const values = new Map(measurements.map((one) => [one, [] as number[]]));
+    for (let round = 0; round < ROUNDS; round += 1)
+      for (const [{ take }, taken] of values) taken.push(await take(round));
+    for (const [{ what, unit }, taken] of values) report.row(what, median(taken), unit);
+  }
+}
+
+async function startPackage(stack: AsyncDisposableStack, name: string, archive: string, deb: string) {
   const hosts = await bootPackagedHosts(stack, { count: 2, deb });
+  const run: Run = (script) => hosts.run("h1", script);
   await hosts.put("h1", archive, "/srv");
   const box = (seconds: number) => ({
     image: "box",
@@ -86,66 +99,68 @@ async function measurePackage(report: Report, name: string, archive: string, deb
     `timeout 60 sh -c "until pgrep -f '^sleep ${seconds}'; do sleep 0.01; done" >/dev/null`;
   // A group's instance must accept connections before its manifest is applied.
   const serving = [9001, 9004].map((seconds) => `${until(seconds)}; ${serverIn(pidOf(seconds))}`);
-  await hosts.run("h1", `(${apply(manifest)}) & ${serving.join("; ")}; wait $!`);
-  const [token] = /muster1\.\S+/.exec(await hosts.run("h1", "muster token create")) ?? [];
+  await run(`(${apply(manifest)}) & ${serving.join("; ")}; wait $!`);
+  const [token] = /muster1\.\S+/.exec(await run("muster token create")) ?? [];
   await hosts.run("h2", `muster join ${token}`);
   await untilAlive(hosts, 2);
-  await hosts.run("h1", apply({ instances: { far: { ...box(9002), host: "h2" } } }));
+  const client = { ...box(9003), host: "h1", uses: ["near", "far", "pool"] };
+  await run(`${apply({ instances: { far: { ...box(9002), host: "h2" }, client } })}; ${until(9003)}`);
   await hosts.run("h2", `${until(9002)}; ${serverIn(pidOf(9002))}`);
-  await hosts.run(
-    "h1",
-    `${apply({ instances: { client: { ...box(9003), host: "h1", uses: ["near", "far", "pool"] } } })}; ${until(9003)}`,
-  );
-  const addressOf = (target: string): string =>
-    `$(awk '$2 == "${target}" { print $1 }' <(muster instances exec client -- cat /etc/hosts </dev/null))`;
-  reportCalls(
-    report,
-    `${name}, one host`,
-    await hosts.run("h1", callsFrom(pidOf(9003), addressOf("near"), CALLS)),
-  );
-
-  reportCalls(
-    report,
-    `${name}, one host, a group`,
-    await hosts.run("h1", callsFrom(pidOf(9003), addressOf("pool"), CALLS)),
-  );
-
-  const large = { large: `-c 4 -n 200 -d ${MEGABYTE} -t set` };
-  const across = await hosts.run("h1", callsFrom(pidOf(9003), addressOf("far"), { ...CALLS, ...large }));
-  const [, path = "in clear text"] =
-    /(WireGuard \(\S+\))/.exec(await hosts.run("h1", "muster doctor || true")) ?? [];
-  reportCalls(report, `${name}, two hosts`, across);
-  report.row(`${name}, two hosts, throughput, ${path}`, rateOf(across, "large"), "MB/s");
-
-  const starts: number[] = [];
-  for (let n = 0; n < STARTS; n += 1) {
-    const create = apply({ instances: { [`further${n}`]: { ...box(9100 + n), host: "h1" } } });
-    starts.push(
-      Number(
-        await hosts.run(
-          "h1",
-          `began=$(date +%s%N); ${create}; ${until(9100 + n)}; echo $(($(date +%s%N) - began))`,
-        ),
-      ),
-    );
-  }
-  report.row(`${name}, from apply until a container's program runs, p50`, median(starts) / 1e6, "ms");
+  const names = await run("muster instances exec client -- cat /etc/hosts </dev/null");
+  const addressOf = (target: string): string => new RegExp(`^(\\S+) ${target}$`, "m").exec(names)?.[1] ?? "";
+  const [, path = "in clear text"] = /(WireGuard \(\S+\))/.exec(await run("muster doctor || true")) ?? [];
+  const calls: Measurement[] = [
+    ...callsOf(`${name}, one host`, run, pidOf(9003), addressOf("near")),
+    ...callsOf(`${name}, one host, a group`, run, pidOf(9003), addressOf("pool")),
+    ...callsOf(`${name}, two hosts`, run, pidOf(9003), addressOf("far")),
+    {
+      what: `${name}, two hosts, throughput, ${path}`,
+      unit: "MB/s",
+      take: () => rateOf(run, pidOf(9003), addressOf("far"), `-c 4 -n 40 -d ${MEGABYTE} -t set`),
+    },
+  ];
+  const start: Measurement = {
+    what: `${name}, from apply until a container's program runs`,
+    unit: "ms",
+    async take(n) {
+      const create = apply({ instances: { [`further${n}`]: { ...box(9100 + n), host: "h1" } } });
+      return (
+        Number(
+          await run(`began=$(date +%s%N); ${create}; ${until(9100 + n)}; echo $(($(date +%s%N) - began))`),
+        ) / 1e6
+      );
+    },
+  };
+  return { calls, start };
 }
 
-async function measurePodman(report: Report, run: Run): Promise<void> {
+async function startPodman(stack: AsyncDisposableStack, directory: string): Promise<Measurement[]> {
+  const namespaces = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
+  const setup = "mount -t tmpfs run /run; ip link set lo up; echo; exec sleep infinity";
+  const holder = spawn("unshare", [...namespaces, "sh", "-ec", setup], {
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  stack.defer(() => void holder.kill("SIGKILL"));
+  await once(holder.stdout, "data", { signal: AbortSignal.timeout(10_000) });
+  const at = `/proc/${holder.pid}/ns`;
+  const entering = ["nsenter", `--net=${at}/net`, `--mount=${at}/mnt`, `--pid=${at}/pid_for_children`];
+  const run = runHere(directory, ...entering, "env", `--chdir=${directory}`);
   const podman =
     "podman --runtime runc --root $PWD/root --runroot $PWD/run --tmpdir $PWD/tmp --events-backend none";
   const start = `${podman} run --detach --ulimit nofile=1024:1024 --ulimit nproc=1024:1024`;
-  const inspect = (name: string, field: string): string =>
-    `$(${podman} inspect --format '{{${field}}}' ${name})`;
-  const output = await run(`mount -t tmpfs run /run; ip link set lo up
-    ${podman} import --quiet root.tar.gz box >/dev/null
-    for name in server client; do ${start} --name $name box sleep 9000 >/dev/null; done
-    client=${inspect("client", ".State.Pid")} address=${inspect("server", ".NetworkSettings.IPAddress")}
-    ${serverIn(inspect("server", ".State.Pid"))}; sleep 1
-    ${callsFrom("$client", "$address", CALLS)}
-    ${podman} rm --all --force --time 0 >/dev/null`);
-  reportCalls(report, `${(await run("podman --version")).trim()}, one host`, output);
+  const inspect = async (name: string, field: string): Promise<string> =>
+    (await run(`${podman} inspect --format '{{${field}}}' ${name}`)).trim();
+  stack.defer(async () => {
+    await run(`${podman} rm --all --force --time 0`);
+  });
+  await run(`${podman} import --quiet root.tar.gz box
+    for name in server client; do ${start} --name $name box sleep 9000; done >/dev/null`);
+  await run(serverIn(await inspect("server", ".State.Pid")));
+  const [pid, address] = [
+    await inspect("client", ".State.Pid"),
+    await inspect("server", ".NetworkSettings.IPAddress"),
+  ];
+  return callsOf(`${(await run("podman --version")).trim()}, one host`, run, pid, address);
 }
 
 async function measurePlans(report: Report, directory: string): Promise<void> {

@@ -17,6 +17,8 @@ export class LargeNetwork {
 
   constructor(hosts: number, containers: number) {
     const log = withHosts(hosts);
+    for (const member of log.state.members.values())
+      log.state.members.set(member.peer, { ...member, addr: `10.0.${member.uid >> 8}.${member.uid & 0xff}` });
     registerNetworks(log);
     this.view = clusterViewOf(log, this.#views);
     this.#attachments = Array.from({ length: hosts }, () => ({}));
