@@ -47,9 +47,13 @@ interface Listeners {
   readonly proxy: string;
 }
 
+/** A database hides a workload of the same name. */
+const workloadNamed = (registry: Readonly<RegistryState>, name: string): AddressTarget | null =>
+  isDatabaseName(registry, name) ? null : addressTargetOf(registry, name);
+
 /** Returns the names under which a container reaches what it `uses`: its own, and a workload's aliases. */
 export function hostNamesOf(registry: Readonly<RegistryState>, name: string): readonly string[] {
-  const target = isDatabaseName(registry, name) ? null : addressTargetOf(registry, name);
+  const target = workloadNamed(registry, name);
   if (target === null) return [name];
   if ("instance" in target) return [name, ...(target.instance.aliases ?? [])];
   return [name, ...templateListOf(registry, target.group, "aliases").map(String)];
@@ -91,10 +95,11 @@ function balancedPortsOf(
     (serving.length === 0 || !hasOwnNetwork(one) || getsRequests(view, target));
   if (instances.some(listensOnPort)) return null;
   const isHttp = "group" in target && isBalancedByRequest(view, target.group);
-  const count = isComplete ? Number(isHttp) : Infinity;
-  return [...new Set(instances.flatMap((one) => containerPortsOf(one).slice(0, count)))].toSorted(
-    (a, b) => a - b,
-  );
+  if (isComplete && !isHttp) return [];
+  const balanced = instances
+    .map(containerPortsOf)
+    .flatMap((ports) => (isComplete ? ports.slice(0, 1) : ports));
+  return [...new Set(balanced)].toSorted((a, b) => a - b);
 }
 
 export function readyContainersOf(
@@ -103,7 +108,7 @@ export function readyContainersOf(
   { reaches, known }: Reach,
 ): ReadyContainers {
   const { registry, membership } = view;
-  const target = isDatabaseName(registry, name) ? null : addressTargetOf(registry, name);
+  const target = workloadNamed(registry, name);
   const { backends, unheard } = routesOfTarget(view, target).routes;
   const routed = new Set(backends.map(({ address, port }) => `${address} ${port}`));
   const all = instancesOf(view, target).flatMap((instance) => {
