@@ -123,9 +123,8 @@ ensureGuard() {
 			chain output { type filter hook output priority -115; $(<applied/guard-output.nft); }
 			# The mark stays until the guards of all agents on this machine have seen it.
 			chain after_input { type filter hook input priority 12; $uncheck; }
-			chain after_forward { type filter hook forward priority 12; $uncheck; }
+			chain after_forward { type filter hook forward priority 12; $uncheck; meta nfproto ipv6 accept; $no_router }
 			chain after_output { type filter hook output priority -114; $uncheck; }
-			${routing/priority 11;/priority 11; meta nfproto ipv6 accept;}
 		}
 	END
 	[ -n "${NFT_PID:-}" ] || coproc NFT { exec nft --interactive 2>&1 3>&- 9>&-; }

@@ -9,7 +9,7 @@ import { MARKS, type NetworkNames } from "./names.ts";
 
 const KEEPALIVE_S = 25;
 /** The rules come before those of VPNs such as Tailscale, which start at 5210. */
-const PRIORITIES = { agent: 4900, tunnel: 4901, after: 4902 };
+const PRIORITIES = { reply: 4898, forwarded: 4899, agent: 4900, tunnel: 4901, after: 4902 };
 /** systemd-networkd deletes the routes and rules that it has not made, unless they claim to be the kernel's. */
 const KEPT = "protocol kernel";
 
@@ -63,17 +63,19 @@ function tunnelRoutesOf({ address, subnet }: NetworkPlan, tunnel: Tunnel, device
   });
   const byPort = (priority: number, ports: readonly string[], action: string): string[] =>
     ports.flatMap((one) =>
-      ["sport", "dport"].map((end) => `priority ${priority} iif lo ipproto tcp ${end} ${one} ${action}`),
+      ["sport", "dport"].map((end) => `priority ${priority} ipproto tcp ${end} ${one} ${action}`),
     );
   const rules = [
     `priority ${PRIORITIES.after} nop`,
+    `priority ${PRIORITIES.reply} fwmark ${MARKS.tunnel}/${MARKS.tunnel} table ${table}`,
+    // Only the host's own packets are routed by their ports.
+    `priority ${PRIORITIES.forwarded} not iif lo goto ${PRIORITIES.after}`,
     ...byPort(
       PRIORITIES.agent,
       tunnel.agentPorts.map((one) => text.port(one)),
       `goto ${PRIORITIES.after}`,
     ),
     ...byPort(PRIORITIES.tunnel, tunnel.ports.map(text.range), `table ${table}`),
-    `priority ${PRIORITIES.tunnel} fwmark ${MARKS.tunnel}/${MARKS.tunnel} table ${table}`,
   ];
   return [...routes, ...rules.map((rule) => `${family} rule ${rule} ${KEPT}`)];
 }

@@ -17,8 +17,10 @@ export class LargeNetwork {
 
   constructor(hosts: number, containers: number) {
     const log = withHosts(hosts);
-    for (const member of log.state.members.values())
-      log.state.members.set(member.peer, { ...member, addr: `10.0.${member.uid >> 8}.${member.uid & 0xff}` });
+    for (const member of log.state.members.values()) {
+      const addr = `10.0.${member.uid >> 8}.${member.uid & 0xff}`;
+      log.state.members.set(member.peer, { ...member, addr, mesh_addrs: [`/ip4/${addr}/tcp/9444`] });
+    }
     registerNetworks(log);
     this.view = clusterViewOf(log, this.#views);
     this.#attachments = Array.from({ length: hosts }, () => ({}));
