@@ -2,6 +2,7 @@ import type { TunnelProbe } from "#shared/issues/doctor-checks.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { FurtherPorts } from "#shared/model/instance-reports.ts";
+import type { Permit } from "#shared/model/network-plan.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ContainerNetwork } from "./privileged.ts";
 
@@ -16,8 +17,8 @@ export interface InstanceNetwork {
   ): Promise<ContainerNetwork>;
   /** Resolves once any other instance of this host may reach what it names. */
   admit(instance: Instance): Promise<void>;
-  /** Lets a VM's QEMU connect to a private port of the hosts, until the result is disposed of. Open connections stay. */
-  permit(uuid: string, port: number): Promise<Disposable>;
+  /** Lets a VM's QEMU connect to a private port of a host, until the result is disposed of. Open connections stay. */
+  permit(permit: Permit): Promise<Disposable>;
   /** Resolves once the rules follow the registry as it is now, or have failed. */
   catchUp(): Promise<void>;
   /** Opens a private port to everyone, for a listener that authenticates its clients. */

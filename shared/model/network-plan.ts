@@ -82,8 +82,8 @@ export interface NetworkPlan {
   readonly privatePorts: readonly PortRange[];
   /** Addresses and networks. */
   readonly admitted: readonly string[];
-  /** The MAC addresses of the guests on bridges, which are admitted too. A guest may have any IP address. */
-  readonly guests: readonly string[];
+  /** The ports named by the guests on bridges that obtain their own IP address, and so are known only by their MAC. */
+  readonly guests: readonly { readonly mac: string; readonly port: number }[];
   /** The private ports that all `hosts` also reach outside the tunnel. */
   readonly directPorts: readonly PortRange[];
   /** The TCP ports that users have opened on all hosts, other than by `published`, and on single ones. */
@@ -99,6 +99,14 @@ export interface NetworkPlan {
   /** The hosts' TCP ports that lead to applications. A program reaches only those that `programs` lists for it. */
   readonly applicationPorts: readonly PortRange[];
   readonly programs: readonly { readonly uuid: string; readonly ports: readonly number[] }[];
+  readonly permits: readonly Permit[];
+}
+
+/** Where a VM is about to send its disks. */
+export interface Permit {
+  readonly uuid: string;
+  readonly host: string;
+  readonly port: number;
 }
 
 /** The tracked connections that a new plan ends, by the container's address. */

@@ -26,7 +26,7 @@ import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { familyOf, isLoopback } from "#shared/lib/ip-address.ts";
-import type { NetworkPlan } from "#shared/model/network-plan.ts";
+import type { NetworkPlan, Permit } from "#shared/model/network-plan.ts";
 import { blockOf, chooseRange, subnetFor } from "#shared/model/network-range.ts";
 import { hostPortOf } from "#shared/model/published-ports.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
@@ -96,7 +96,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
   readonly #changes: Debouncer;
   readonly #monitor: TunnelMonitor;
   readonly #exposed = new Set<number>();
-  readonly #permits = new Set<NetworkFacts["permits"][number]>();
+  readonly #permits = new Set<Permit>();
   #instances: Pick<LocalInstances, "reports"> | null = null;
   #wasMember = false;
   /** Whether the registry has caught up since the agent started. Until then it may lack members and workloads. */
@@ -226,8 +226,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     if (this.#applied && (lacksRule || former !== undefined)) await this.#settle();
   }
 
-  async permit(uuid: string, port: number): Promise<Disposable> {
-    const permit = { uuid, port };
+  async permit(permit: Permit): Promise<Disposable> {
     this.#permits.add(permit);
     if (this.#applied) await this.#settle();
     return {

@@ -20,10 +20,10 @@ export function rulesetOf(plan: NetworkPlan, names: NetworkNames): string {
     ...filterChains(plan, names),
     ...serviceChains(plan, names),
     ...entranceChains(plan),
-    ...programChains(),
+    ...programChains(plan),
   };
   return (
-    tableOf(`inet ${names.table}`, setsOf(plan), chains) +
+    tableOf(`inet ${names.table}`, setsOf(plan, names), chains) +
     tableOf(`ip ${names.table}`, [], reflectingChains(plan, names))
   );
 }
@@ -41,7 +41,7 @@ function tableOf(name: string, sets: readonly string[], chains: Chains): string 
 export const isForwarding = ({ containers, published }: NetworkPlan): boolean =>
   containers.length + published.length > 0;
 
-function setsOf(plan: NetworkPlan): readonly string[] {
+function setsOf(plan: NetworkPlan, names: NetworkNames): readonly string[] {
   const { containers, published } = plan;
   const set = (name: string, type: string, elements: readonly string[], flags = ""): string => {
     const content = elements.length === 0 ? "" : ` elements = { ${[...new Set(elements)].join(", ")} };`;
@@ -70,7 +70,16 @@ function setsOf(plan: NetworkPlan): readonly string[] {
   return [
     ...byFamily("hosts", plan.hosts),
     ...byFamily("admitted", plan.admitted),
-    set("guests", "ether_addr", plan.guests.map(text.mac)),
+    set(
+      "guests",
+      "ether_addr . inet_service",
+      plan.guests.map(({ mac, port }) => `${text.mac(mac)} . ${text.port(port)}`),
+    ),
+    set(
+      "containers",
+      "ifname . ipv4_addr",
+      perContainer((_, one) => [`"${names.container}${text.numberIn(plan.subnet, one)}" . ${one}`]),
+    ),
     ranges("overlay", "ipv4_addr", [plan.serviceBlock, ...plan.subnets].map(text.block)),
     ranges("private_ports", "inet_service", plan.privatePorts.map(text.unprivilegedRange)),
     ranges("direct_ports", "inet_service", plan.directPorts.map(text.range)),
@@ -133,17 +142,16 @@ function filterChains({ subnet, serviceBlock }: NetworkPlan, names: NetworkNames
     // A container has raw sockets, and a forged packet must not even touch a tracked connection.
     forged: [
       "type filter hook prerouting priority raw",
-      `iifname != ${containers} accept`,
-      "meta nfproto ipv6 drop",
-      "fib saddr . iif oif missing drop",
+      // `route_localnet` would otherwise open the host's loopback.
+      `ip daddr 127.0.0.0/8 iifname "${names.prefix}*" drop`,
+      "iifname . ip saddr @containers accept",
+      `iifname ${containers} drop`,
+      `iifname != ${OURS} iifname != "lo" ip daddr { ${text.block(subnet)}, ${text.block(serviceBlock)} } drop`,
     ],
     arriving: [
       "type filter hook prerouting priority mangle",
-      // `route_localnet` would otherwise open the host's loopback.
-      `iifname "${names.prefix}*" ip daddr 127.0.0.0/8 drop`,
       `iifname ${tunnel} ct mark set ct mark | ${MARKS.tunnel}`,
-      `iifname ${OURS} ct direction reply ct mark & ${MARKS.tunnel} != 0 meta mark set meta mark | ${MARKS.tunnel}`,
-      `iifname != ${OURS} iifname != "lo" ip daddr { ${text.block(subnet)}, ${text.block(serviceBlock)} } drop`,
+      `ct mark & ${MARKS.tunnel} != 0 ct direction reply iifname ${OURS} meta mark set meta mark | ${MARKS.tunnel}`,
     ],
     input: [
       "type filter hook input priority filter",
@@ -155,7 +163,7 @@ function filterChains({ subnet, serviceBlock }: NetworkPlan, names: NetworkNames
       `iifname ${OURS} accept`,
       "ip saddr @admitted4 accept",
       "ip6 saddr @admitted6 accept",
-      "ether saddr @guests accept",
+      "ether saddr . tcp dport @guests accept",
       "tcp dport @direct_ports ip saddr @hosts4 accept",
       "tcp dport @direct_ports ip6 saddr @hosts6 accept",
       "counter drop",
@@ -335,7 +343,7 @@ const FROM_PROGRAM = `meta skuid ${UNIT_USERS.first}-${UNIT_USERS.last} meta sku
 /** The rule for programs in the guard of reconciler.sh. */
 export const PROGRAM_GUARD = `${FROM_PROGRAM} meta mark & ${MARKS.checked} == 0 drop`;
 
-function programChains(): Chains {
+function programChains({ permits }: NetworkPlan): Chains {
   return {
     output: ["type filter hook output priority -120", `${FROM_PROGRAM} ${CHECKED} goto from_program`],
     from_program: [
@@ -346,6 +354,10 @@ function programChains(): Chains {
       "tcp dport != @application_ports accept",
       "meta l4proto != tcp accept",
       "meta skuid . tcp dport @program_ports accept",
+      ...permits.map(
+        ({ uuid, host, port }) =>
+          `meta skuid ${userOf(`instance-${uuid}`)} ${text.isIpv6(text.address(host)) ? "ip6" : "ip"} daddr ${host} tcp dport ${text.port(port)} accept`,
+      ),
       "fib daddr type local counter drop",
       "ip daddr @hosts4 counter drop",
       "ip6 daddr @hosts6 counter drop",

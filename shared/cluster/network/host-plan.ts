@@ -3,6 +3,7 @@ import { APPLICATION_RANGES } from "#shared/instances/fixed-ports.ts";
 import { isBridgedGuest } from "#shared/instances/nics.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { canonicalAddress, familyOf, isLoopback, isWildcard } from "#shared/lib/ip-address.ts";
+import { hasOwnNetwork } from "#shared/model/container-network.ts";
 import type { EndedFlows, NetworkPlan, PlannedContainer, Tunnel } from "#shared/model/network-plan.ts";
 import { rangeOf, serviceBlockOf, subnetFor } from "#shared/model/network-range.ts";
 import { hostPortOf } from "#shared/model/published-ports.ts";
@@ -49,8 +50,7 @@ export interface NetworkFacts extends PortFacts, Pick<LinkFacts, "proven"> {
   readonly attachments: Attachments;
   /** The port of each instance that runs here. */
   readonly ownPorts: ReadonlyMap<string, number>;
-  /** The ports to which VMs are about to send their disks. */
-  readonly permits: readonly { readonly uuid: string; readonly port: number }[];
+  readonly permits: NetworkPlan["permits"];
   /** See `Reach`. */
   readonly known: Reach["known"];
   /** The last known addresses of each host. They stand in for a host that has not reported yet. */
@@ -106,7 +106,7 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
       .flatMap(({ all }) => all.map(({ instance, address }) => [instance.uuid, address] as const)),
   );
   const [fixed, replicaPorts] = [fixedPortsOf(registry), replicaPortsOf(registry)];
-  const guestNics = [...bridgedGuests(registry.instances).get("all")].flatMap(({ nics }) => nics);
+  const guests = [...bridgedGuests(registry.instances).get("all")];
   const open = [
     ...publicPorts,
     ...fixed.flatMap(({ peer, port }) => (peer === self.peer ? port : [])),
@@ -125,9 +125,13 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
       ...[...links].flatMap(([{ peer }, link]) =>
         link === "direct" || link === "probing" ? (addresses[peer] ?? []) : [],
       ),
-      ...routable(guestNics.flatMap(({ ip }) => ip ?? [])),
+      ...routable(guests.flatMap(({ nics }) => nics.flatMap(({ ip }) => ip ?? []))),
     ]),
-    guests: sorted(guestNics.map(({ mac }) => mac)),
+    guests: guests.flatMap((one) =>
+      one.nics
+        .filter(({ ip }) => !ip)
+        .flatMap(({ mac }) => namedPortsOf(registry, one).map((port) => ({ mac, port }))),
+    ),
     directPorts: facts.hasDirectDatabases ? rangesOf(replicaPorts) : [],
     publicPorts,
     fixedPorts: fixed.flatMap(({ peer, port }) =>
@@ -140,15 +144,12 @@ export function planNetwork(view: ClusterView, facts: NetworkFacts): PlannedNetw
     targets: sorted(Object.values(known)),
     applicationPorts: rangesOf(APPLICATION_RANGES, open),
     programs: instancesOn(registry, self.peer)
-      .instances.filter(({ uuid }) => !Object.hasOwn(facts.attachments, uuid))
+      .instances.filter((one) => !hasOwnNetwork(one))
       .map((one) => ({
         uuid: one.uuid,
-        ports: [
-          facts.ownPorts.get(one.uuid) ?? [],
-          namedPortsOf(registry, one),
-          facts.permits.flatMap(({ uuid, port }) => (uuid === one.uuid ? port : [])),
-        ].flat(),
+        ports: [facts.ownPorts.get(one.uuid) ?? [], namedPortsOf(registry, one)].flat(),
       })),
+    permits: facts.permits,
   };
   return { plan, known, addresses };
 }

@@ -135,9 +135,15 @@ describe
 
       await two.apply({ tunnel: tunnelTo(one), admitted: ["203.0.113.8/30"] });
       expect(await stranger.call(two.address, 20_000)).toBe("two 20000 203.0.113.9");
-      await two.apply({ guests: ["aa:00:00:00:00:01"] });
+      const mac = await stranger.run("cat /sys/class/net/eth0/address");
+      await two.apply({
+        guests: [
+          { mac: "aa:00:00:00:00:01", port: 20_000 },
+          { mac, port: 20_001 },
+        ],
+      });
       expect(await stranger.call(two.address, 20_000)).toBe("none");
-      await two.apply({ guests: [await stranger.run("cat /sys/class/net/eth0/address")] });
+      await two.apply({ guests: [{ mac, port: 20_000 }] });
       expect(await stranger.call(two.address, 20_000)).toBe("two 20000 203.0.113.9");
     });
 
@@ -348,6 +354,10 @@ describe
       using lab = new NetworkLab();
       const { one, two, stranger } = await twoApplications(lab, {
         programs: [{ uuid: "a", ports: [15_003] }],
+        permits: [
+          { uuid: "vm", host: "203.0.113.2", port: 15_002 },
+          { uuid: "vm", host: "203.0.113.2", port: 15_003 },
+        ],
       });
       await stranger.run("ip address add 169.254.7.7/32 dev eth0");
       await one.run(`ip route add 169.254.7.7 via ${stranger.address}`);
@@ -373,6 +383,13 @@ describe
         "none",
         "none",
         "none",
+      ]);
+      expect((await reachedBy("instance-vm")).slice(0, 5)).toEqual([
+        "none",
+        "outside",
+        "none",
+        "none",
+        "remote",
       ]);
       expect(await reachedBy("balancer-host")).toEqual([
         "one",

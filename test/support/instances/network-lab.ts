@@ -134,6 +134,7 @@ export class LabHost extends Machine {
       targets: [],
       applicationPorts: [[15_000, 19_999]],
       programs: [],
+      permits: [],
       ...changes,
     };
     const to = changes && { plan, ended, privateKey: this.#keys.privateKey };

@@ -38,7 +38,7 @@ export interface Attachment {
 
 interface Deps {
   /** See `InstanceNetwork`. */
-  readonly permit: (port: number) => Promise<Disposable | undefined>;
+  readonly permit: (host: string, port: number) => Promise<Disposable | undefined>;
   /** A dedicated QMP connection, because the main one may be busy with a migration. */
   readonly monitor: QmpClient;
   readonly home: QemuWorkDir;
@@ -113,7 +113,7 @@ export class DiskMirror implements AsyncDisposable {
   async attach(to: Attachment & { readonly host: string; readonly key: string }): Promise<void> {
     const { monitor, writeKey } = this.#deps;
     await requireReachable(to);
-    using _permit = await this.#deps.permit(to.port);
+    using _permit = await this.#deps.permit(to.host, to.port);
     await loadKey(monitor, KEY, await writeKey(to.key), "client");
     for (const disk of await this.disks()) {
       const far = `far${disk.slot}-${to.epoch}-${to.port}`;

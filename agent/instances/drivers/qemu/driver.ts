@@ -198,7 +198,7 @@ export class QemuDriver implements Driver {
     options: MigrationOptions,
   ): Promise<number> {
     await this.snapshots.interrupt(uuid, "the VM is migrating");
-    using _permit = await this.#deps.network?.permit(uuid, at.disks);
+    using _permit = await this.#deps.network?.permit({ uuid, host: at.host, port: at.disks });
     return await this.#vms.withMonitor(uuid, async (monitor, home) => {
       const vmState = await this.#vms.require(uuid);
       await this.#vms.put(uuid, { ...vmState, migration: session.part });
@@ -249,7 +249,7 @@ export class QemuDriver implements Driver {
       disks: async () => (await this.#vms.require(uuid)).machine.disks,
       writeKey: (key) => writeKey(home, this.#vms.files["replica-key"], key),
       socket: this.#vms.files.changes,
-      permit: async (port) => this.#deps.network?.permit(uuid, port),
+      permit: async (host, port) => this.#deps.network?.permit({ uuid, host, port }),
     });
   }
 

@@ -24,7 +24,7 @@ const NETWORK: HostNetwork = {
     },
     privatePorts: [[15_000, 20_099]],
     admitted: ["10.8.0.0/24", "fd00::/8"],
-    guests: ["aa:00:00:00:00:01"],
+    guests: [{ mac: "aa:00:00:00:00:01", port: 10_000 }],
     directPorts: [[20_000, 20_099]],
     publicPorts: [8080],
     fixedPorts: [{ address: "10.0.0.2", port: 2222 }],
@@ -49,6 +49,7 @@ const NETWORK: HostNetwork = {
     targets: ["10.208.20.2"],
     applicationPorts: [[15_000, 19_999]],
     programs: [{ uuid: "a", ports: [31_000] }],
+    permits: [{ uuid: "a", host: "10.0.0.2", port: 15_000 }],
   },
 };
 

@@ -141,10 +141,11 @@ describe.skipIf(!hasNetworkTools())("a host's network", () => {
     await using network = open(log);
     await network.start(INSTANCES, { isMember: true });
     {
-      using _permit = await network.permit(instance.uuid, 15_007);
-      expect(plans.at(-1)?.programs).toEqual([{ uuid: instance.uuid, ports: [15_007] }]);
+      const permit = { uuid: instance.uuid, host: "10.0.0.2", port: 15_007 };
+      using _permit = await network.permit(permit);
+      expect(plans.at(-1)?.permits).toEqual([permit]);
     }
-    await expect.poll(() => plans.at(-1)?.programs[0]?.ports).toEqual([]);
+    await expect.poll(() => plans.at(-1)?.permits).toEqual([]);
   });
 
   test("is removed from a host that has left", async () => {

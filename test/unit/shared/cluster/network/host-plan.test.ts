@@ -184,8 +184,26 @@ describe("the admitted sources", () => {
       "2001:db8::3",
       "203.0.113.3",
     ]);
-    expect(plan.guests).toEqual(["aa:00:00:00:00:01"]);
     expect(planOf(log, { addresses }).admitted).toContain("198.51.100.2");
+  });
+
+  test("include a guest without a fixed IP address only at the ports that it names", () => {
+    const log = withHosts(1);
+    addInstance(log, 1, { name: "api" });
+    log.state.addresses.set("api", { port: 14_001 } as never);
+    for (const [n, ip] of [
+      [2, null],
+      [3, "192.168.5.9"],
+    ] as const) {
+      const nics = makeInstanceSpec(n).nics.map((nic) => ({
+        ...nic,
+        link: "br0",
+        mac: `aa:00:00:00:00:0${n}`,
+        ip,
+      }));
+      addInstance(log, n, { kind: "vm", nics: nics as Instance["nics"], env: { API: { address: "api" } } });
+    }
+    expect(planOf(log).guests).toEqual([{ mac: "aa:00:00:00:00:02", port: 14_001 }]);
   });
 });
 
