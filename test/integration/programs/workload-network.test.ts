@@ -226,6 +226,8 @@ describe
           "cat /etc/resolv.conf; getent ahostsv4 db example.test | awk '/STREAM/ { print $1 }'",
         ),
       ).toBe(`nameserver 127.0.0.11\n${SERVICE}\n192.0.2.7`);
+      const overTcp = "RES_OPTIONS=use-vc getent ahostsv4 example.test | awk '/STREAM/ { print $1 }'";
+      expect(await front.run(overTcp)).toBe("192.0.2.7");
       await front.run(
         `busybox nslookup db 127.0.0.11; busybox ping -c 1 -W 2 db; busybox ping -c 1 -W 2 ${stranger.address}`,
       );

@@ -287,6 +287,37 @@ describe.skipIf(deb === "")(
       expect(await run("uniq replies | xargs")).toBe("one ended");
     });
 
+    test("an address that a client has resolved once outlasts a host", async () => {
+      const shop = await run("front 'grep -w shop /etc/hosts' | cut -d ' ' -f 1");
+      const hasShop = await run("curl -sS -m 5 203.0.113.3:2222/cgi-bin/client", "outside");
+      const calls = `calls() { for port in 80 81 80 81 80 81; do in_front curl -sSf -m 2 ${shop}:$port || return; done; }`;
+      await hosts.cutPower([hasShop.includes("203.0.113.100") ? "h3" : "h2"], async () => {
+        expect(await run(`${calls}; wait_for calls; cat /tmp/last`)).toBe(`${PLANTED} two`.repeat(6));
+      });
+      await run(`wait_for 'muster status --check'; ${calls}; wait_for calls`);
+    });
+
+    test("thirty containers reach a name from their start, and share the calls to their own", async () => {
+      const many = {
+        image: "box",
+        size: 30,
+        memory: "32M",
+        container_port: 80,
+        uses: ["ledger", "many"],
+        update: { min_healthy_s: 0 },
+        command: [
+          "sh",
+          "-c",
+          "(hostname -i; timeout 9 wget -qO- ledger) | xargs >/index.html; exec httpd -f -h /",
+        ],
+      };
+      await apply({ scaling_groups: { many } });
+      await run(`pid=$(pid_of 'sh -c .hostname'); address=$(awk '$2 == "many" { print $1 }' /proc/$pid/root/etc/hosts)
+        pages() { nsenter --net --target $pid curl -sS -m 5 -H 'Connection: close' "$address/?[1-30]" | sort -u; }
+        wait_for '[ $(pages | grep -c "${PLANTED} ledger") = 30 ]'`);
+      await apply({ scaling_groups: { many: { ...many, size: 0 } } });
+    });
+
     test("the tunnel takes a smaller MTU on a path that drops large packets", async () => {
       const rule = "INPUT -p udp -s 203.0.113.1 --dport 9445 -m length --length 1281: -j DROP";
       await run(`iptables -I ${rule}`, "h2");
