@@ -55,16 +55,12 @@ upstreamOf() {
 # Starts dnsmasq, which resolves the names of /run/hosts, and passes others to the servers of /run/upstream. As under
 # Docker it has another port than 53, which stays free for the container. Returns once queries would get a response.
 startNameServer() {
-	local name names protocol rewrites=''
+	local name names
 	# A query for a name's IPv6 address gets an empty response, instead of the outside's denial that the name exists.
 	local_names=()
 	while read -r _ names; do for name in $names; do local_names+=("--local=/$name/"); done; done </run/hosts
-	# The ports are rewritten without NAT, which would make the kernel track all of the container's connections twice.
-	for protocol in udp tcp; do
-		rewrites+="ip daddr $NAME_SERVER $protocol dport 53 $protocol dport set $NAME_SERVER_PORT;"
-		rewrites+="ip saddr $NAME_SERVER $protocol sport $NAME_SERVER_PORT $protocol sport set 53;"
-	done
-	inside nft "table ip names { chain output { type filter hook output priority raw; oif != lo accept; $rewrites }; }" &
+	inside nft "table ip names { chain output { type nat hook output priority -100;
+		ip daddr $NAME_SERVER meta l4proto { tcp, udp } th dport 53 dnat to $NAME_SERVER:$NAME_SERVER_PORT; }; }" &
 	local rules=$!
 	runNameServer
 	wait $rules
