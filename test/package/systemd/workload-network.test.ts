@@ -378,7 +378,7 @@ describe.skipIf(deb === "")(
       const change = "muster config set workload_network=172.16.0.0/12";
       expect(await run(`${change} --dry-run 2>&1`)).toContain("All containers restart at once");
       await run(`${change} --yes; wait_for 'front "hostname -i | grep ^172.16 && timeout 5 wget -qO- http://ledger:81/ http://shop:81/"'
-        wait_for 'muster status --check'; ! ip route | grep 10.208`);
+        wait_for 'muster status --check && ! ip route | grep 10.208'`);
     });
 
     test("the package's removal leaves no rule, route or device", async () => {
