@@ -17,7 +17,8 @@ import { bridgePortCommands } from "./tap-devices.ts";
 // from the agent runs outside the container.
 
 const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
-const NETWORK_SCRIPT = fileURLToPath(new URL("./container-network.sh", import.meta.url));
+/** The runtime's hook that waits until container-network.sh has connected the container. */
+export const AWAIT_NETWORK = "cat >/run/created && read -r status </run/connected && exit $status";
 export const CHECK_SCRIPT = fileURLToPath(new URL("./check.pl", import.meta.url));
 export const EXEC_SCRIPT = fileURLToPath(new URL("./exec.pl", import.meta.url));
 export const RUNTIMES = ["runc", "crun"] as const;
@@ -125,7 +126,7 @@ function configOf(container: Container, { command, variables, environment: own }
     container: "muster",
     ...own,
   };
-  const connecting = network ? [[`MUSTER_NETWORK=${linkOf(network)}`, "bash", NETWORK_SCRIPT]] : [];
+  const connecting = network ? [["sh", "-c", AWAIT_NETWORK]] : [];
   const hooks = [...connecting, ...nics.flatMap(nicSetupCommands)].map((args) => ({
     path: "/usr/bin/env",
     args: ["env", ...args],

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Connects a container's network namespace: a veth pair, and a name server. Both end with container.sh's PID namespace.
-# The host's side is in network/. container.sh calls `prepareNetwork`, and the runtime then runs this file as a hook.
+# The host's side is in network/. container.sh calls `prepareNetwork` and `connectWhenCreated`.
 # MUSTER_NETWORK holds the container's address, its gateway, and the name of its device on the host.
 
 GATEWAY_MAC=fe:00:00:00:00:01 CONTAINER_MAC=02:00:00:00:00:02
@@ -84,14 +84,23 @@ prepareNetwork() {
 	resolver=$(echo "nameserver $NAME_SERVER" && sed -nE '/^\s*(search|domain|options)\s/p' <<<"$resolver")
 }
 
-# A hook reads the container's state.
-if [ "${BASH_SOURCE[0]}" = "$0" ]; then
-	set -e
-	[[ $(cat) =~ \"pid\":\ *([0-9]+) ]]
+connect() {
+	[[ $(</run/created) =~ \"pid\":\ *([0-9]+) ]]
 	pid=${BASH_REMATCH[1]}
 	inside ip link set lo up
 	createLink &
-	link=$!
+	local link=$!
 	[ ! -e /run/upstream ] || startNameServer
 	wait $link
-fi
+}
+
+# The runtime's hook writes the container's state to one pipe, and reads the exit status from the other; see
+# container-config.ts. The hook cannot start the name server itself, because crun does not exit before its descendants.
+connectWhenCreated() {
+	mkfifo --mode=600 /run/created /run/connected
+	{
+		set +e
+		(set -e; connect)
+		echo $? >/run/connected
+	} &
+}

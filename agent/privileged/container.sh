@@ -164,5 +164,6 @@ runc) run=(runc --root /run/state --rootless=true) ;;
 crun) run=(crun --root /run/state --cgroup-manager=disabled) ;;
 esac
 perl "${0%/*}/exec.pl" "${1%/*}" "${run[@]}" &
+[ -z "$MUSTER_NETWORK" ] || connectWhenCreated
 # Many images log to /dev/stdout. They can open a pipe with this mode, but not the journal's socket.
 { chmod 666 /proc/self/fd/1 && exec "${run[@]}" run --no-new-keyring guest; } 2>&1 | cat

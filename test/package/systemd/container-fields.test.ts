@@ -146,6 +146,16 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON) !== nul
       expect(await get("c", "key")).toBe("s3cret");
     });
 
+    test.each(HOSTS)(
+      "a container on %s ends with its program, although its name server runs on",
+      async (host) => {
+        const brief = { image: "one", host, command: ["sh", "-c", "echo began; sleep 3; exit 7"] };
+        await apply({ instances: { brief } });
+        await run(until("[ $(muster logs brief | grep -c began) -ge 2 ]"));
+        await run("muster instances delete brief --yes");
+      },
+    );
+
     test("a container's name server returns after a kill, and its device goes with it", async () => {
       await run("pkill -KILL -x dnsmasq", "h2");
       await run(until("muster instances exec c -- nslookup -type=a db.test </dev/null"));

@@ -9,6 +9,7 @@ import { promisify } from "node:util";
 
 import { tunnelKeysOf } from "#agent/host/network/tunnel-key.ts";
 import type { TunnelState } from "#agent/ports/privileged.ts";
+import { AWAIT_NETWORK } from "#agent/privileged/container-config.ts";
 import { applyNetwork, RECONCILER_SCRIPT } from "#agent/privileged/network/apply.ts";
 import { gatewayOf, numberIn } from "#agent/privileged/network/literals.ts";
 import type { EndedFlows, NetworkPlan, TunnelPeer } from "#shared/model/network-plan.ts";
@@ -149,7 +150,7 @@ export class LabHost extends Machine {
   async container(address: string, { hosts = "", resolver = "" } = {}): Promise<Machine> {
     const script = `mount -t tmpfs run /run; echo "$MUSTER_HOSTS" >/run/hosts; upstream=''; . "$1"; prepareNetwork
       exec 4< <(exec unshare --net sh -c 'echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range; echo $$; exec sleep 999')
-      read -r pid <&4; echo "{\\"pid\\":$pid}" | bash "$1"
+      connectWhenCreated; read -r pid <&4; echo "{\\"pid\\":$pid}" | sh -c '${AWAIT_NETWORK}'
       echo "$resolver" >/run/resolv.conf; mount --bind /run/resolv.conf /etc/resolv.conf
       exec nsenter --net --target $pid sh -c 'echo; exec sleep 999'`;
     const link = `${address} ${gatewayOf(this.subnet)} muster-${this.#tag}c${numberIn(this.subnet, address)}`;
