@@ -197,8 +197,11 @@ scenario(
     for (const ports of ["15000:19999", "20000:29999"])
       expect(blocked).toContain(`ufw allow proto tcp from 10.77.0.1 to any port ${ports}`);
 
-    const cut = [...harness.network.onHost(2), ..."ip route add blackhole 10.77.0.0/25".split(" ")];
+    // A blackhole route would not stop wireguard-go, which names the device of each packet.
+    const dropping =
+      "table ip cut { chain out { type filter hook output priority 0; ip daddr 10.77.0.0/25 drop; }; }";
+    const cut = [...harness.network.onHost(2), "nft", dropping];
     expect(await query(harness, 1, store, ...cut)).toBe("10.77.0.2\nclosed");
-    await runOn(harness, 2, ..."ip route delete blackhole 10.77.0.0/25".split(" "));
+    await runOn(harness, 2, "nft", "delete table ip cut");
   },
 );
