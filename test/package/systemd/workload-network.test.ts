@@ -193,9 +193,9 @@ describe.skipIf(deb === "")(
     });
 
     test("a stranger finds only the agent's ports and what is published", async () => {
-      expect(await run(`${SCAN} -p- ${HOSTS} | open_ports`, "outside")).toBe(
-        onAll(["2222/tcp", "8080/tcp", "9443/tcp", "9444/tcp"]),
-      );
+      expect(
+        await run(`${SCAN} --max-retries 3 --min-rtt-timeout 500ms -p- ${HOSTS} | open_ports`, "outside"),
+      ).toBe(onAll(["2222/tcp", "8080/tcp", "9443/tcp", "9444/tcp"]));
       // A UDP port that stays silent looks like a closed one, whose replies the kernel limits. So ask the hosts.
       for (const host of NAMES)
         expect(
@@ -207,6 +207,8 @@ describe.skipIf(deb === "")(
       expect(
         await run(`${SCAN} -sU -p 53,5353,9444-9446 --data-length 9 ${HOSTS} | open_ports`, "outside"),
       ).toBe(onAll(["5353/udp"]));
+      // The echo servers would keep their containers' networks alive.
+      for (const host of NAMES) await run("pkill -f ^python3./srv/echo || true", host);
     });
 
     test("each container finds only what it names, and a program no other application", async () => {
@@ -382,8 +384,7 @@ describe.skipIf(deb === "")(
     });
 
     test("the package's removal leaves no rule, route or device", async () => {
-      const leftovers =
-        await run(`pkill -f ^python3./srv/echo || true; apt-get remove -y muster >/dev/null; set +e
+      const leftovers = await run(`apt-get remove -y muster >/dev/null; set +e
       wait_for '! ip link | grep muster-c'
       nft list tables | grep muster; ip rule | grep ^49; ip route show table all | grep -E '10.208|172.16'; ip link | grep -E 'muster-(wg|in)'
       iptables -S | grep muster; grep -x 1 /proc/sys/net/ipv4/conf/public0/forwarding; true`);
