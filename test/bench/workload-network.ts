@@ -160,7 +160,7 @@ async function startPodman(stack: AsyncDisposableStack, directory: string): Prom
     await inspect("client", ".State.Pid"),
     await inspect("server", ".NetworkSettings.IPAddress"),
   ];
-  return callsOf(`${(await run("podman --version")).trim()}, one host`, run, pid, address);
+  return callsOf("podman, one host", run, pid, address);
 }
 
 async function measurePlans(report: Report, directory: string): Promise<void> {

@@ -221,6 +221,29 @@ const POSTGRES: readonly Row[] = [
   ]),
 ];
 
+const NETWORK: readonly Row[] = [
+  ...["an open", "a new"].map((connection): Row => [
+    `a call between containers of one host, on ${connection} connection`,
+    "network",
+    [`muster, one host, a call on ${connection} connection`, "µs"],
+    ["podman", [`podman, one host, a call on ${connection} connection`, "µs"]],
+  ]),
+  [
+    "throughput between two hosts, with `wireguard-go`",
+    "network",
+    ["muster, two hosts, throughput, WireGuard (wireguard-go)", "MB/s"],
+    ["0.6.0, in clear text", ["muster 0.6.0, two hosts, throughput, in clear text", "MB/s"]],
+  ],
+  [
+    "from `apply` until a container's program runs",
+    "network",
+    ["muster, from apply until a container's program runs", "ms"],
+    ["0.6.0", ["muster 0.6.0, from apply until a container's program runs", "ms"]],
+  ],
+  ["the slowest plan among 300 modelled hosts", "network", ["a host's plan, the longest", "ms"]],
+];
+
+export const networkRows = (): readonly (readonly string[])[] => cellsOf(NETWORK);
 export const postgresRows = (): readonly (readonly string[])[] => cellsOf(POSTGRES);
 export const waitRows = (): readonly (readonly string[])[] => cellsOf(WAITS);
 export const measuredRows = (): readonly (readonly string[])[] => cellsOf(ROWS);

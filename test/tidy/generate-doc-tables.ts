@@ -3,7 +3,14 @@ import { join } from "node:path";
 
 import { read, ROOT } from "#test/tidy/repository-files.ts";
 import { DOCUMENTED_LIMITS } from "#test/support/manual/documented-limits.ts";
-import { measuredRows, postgresRows, proxyRows, waitRows, writeRows } from "#test/tidy/benchmark-table.ts";
+import {
+  measuredRows,
+  networkRows,
+  postgresRows,
+  proxyRows,
+  waitRows,
+  writeRows,
+} from "#test/tidy/benchmark-table.ts";
 
 // `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
 
@@ -39,6 +46,11 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
     "docs/reference/MEASURED.md",
     "| Traffic | Result | Comparison | Benchmark |\n|---|---|---|---|\n",
     proxyRows,
+  ],
+  [
+    "docs/reference/MEASURED.md",
+    "| Network | Result | Comparison | Benchmark |\n|---|---|---|---|\n",
+    networkRows,
   ],
   [
     "docs/reference/MEASURED.md",
