@@ -314,7 +314,7 @@ describe.skipIf(deb === "")(
         ],
       };
       await apply({ scaling_groups: { many } });
-      await run(`pid=$(pid_of 'sh -c .hostname'); address=$(awk '$2 == "many" { print $1 }' /proc/$pid/root/etc/hosts)
+      await run(`pid=$(pid_of 'sh -c .hostname'); address=$(cd /proc/$pid/root; awk '$2 == "many" { print $1 }' etc/hosts)
         pages() { nsenter --net --target $pid curl -sS -m 5 -H 'Connection: close' "$address/?[1-30]" | sort -u; }
         wait_for '[ $(pages | grep -c "${PLANTED} ledger") = 30 ]'`);
       await apply({ scaling_groups: { many: { ...many, size: 0 } } });

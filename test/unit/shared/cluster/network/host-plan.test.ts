@@ -201,7 +201,7 @@ describe("the admitted sources", () => {
         mac: `aa:00:00:00:00:0${n}`,
         ip,
       }));
-      addInstance(log, n, { kind: "vm", nics: nics as Instance["nics"], env: { API: { address: "api" } } });
+      addInstance(log, n, { kind: "vm", nics, env: { API: { address: "api" } } });
     }
     expect(planOf(log).guests).toEqual([{ mac: "aa:00:00:00:00:02", port: 14_001 }]);
   });
