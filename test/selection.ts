@@ -38,7 +38,7 @@ const SLOW = [
 const DRIVERS = [
   "integration/engines/{redis-driver,redis-lease-guard,redis-proxy,managed-redis,tarantool-driver,managed-tarantool}",
   "integration/engines/tarantool-{program,shard*}",
-  "integration/engines/{engine-conformance,instance-drivers,process-supervisor,proxy-process}",
+  "integration/engines/{engine-conformance,haproxy-holding,instance-drivers,process-supervisor,proxy-process}",
   "integration/engines/postgres-{archive,failover}",
   "integration/mesh/{transport-suite,byte-streams}",
   "integration/programs/{acme-orders,workload-network,disk-copy,write-pause}",

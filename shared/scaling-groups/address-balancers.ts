@@ -7,6 +7,7 @@ import type { AddressTarget } from "#shared/registry/queries/addresses.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import { isAwaited } from "./awaited-backends.ts";
 import { backendsOf, type Backend } from "./balancer-backends.ts";
 import type { HealthMonitor } from "./balancer-policy-settings.ts";
 import { effectivePolicies } from "./effective-policies.ts";
@@ -22,6 +23,8 @@ export interface Routes {
   readonly backends: readonly Backend[];
   /** A host about whose backends nothing is known now. A running load balancer keeps those that it has there. */
   readonly unheard?: string;
+  /** Whether requests wait if no backend takes them; see `isAwaited`. */
+  readonly isAwaited?: boolean;
 }
 
 export interface AddressRoutes {
@@ -42,10 +45,12 @@ export function routesOfTarget(
   target: AddressTarget | null,
 ): Pick<AddressRoutes, "monitor" | "size"> & { readonly routes: Routes } {
   if (target === null) return { monitor: null, size: 0, routes: { backends: [] } };
-  if ("instance" in target) return { monitor: null, size: 1, routes: routesTo(view, target.instance) };
+  const awaited = { isAwaited: isAwaited(view, target) };
+  if ("instance" in target)
+    return { monitor: null, size: 1, routes: { ...routesTo(view, target.instance), ...awaited } };
   const { group } = target;
   const monitor = balancerMonitorOf(group, effectivePolicies(view.registry, group).balancing);
-  return { monitor, size: group.desired, routes: { backends: backendsOf(view, group) } };
+  return { monitor, size: group.desired, routes: { backends: backendsOf(view, group), ...awaited } };
 }
 
 export function addressRoutesOf(view: ClusterView, target: AddressTarget | null): AddressRoutes {

@@ -11,6 +11,7 @@ import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isBalanced } from "./effective-policies.ts";
+import { HOLD_MS } from "./haproxy/holding.ts";
 import { templateOf } from "./profile-instance-template.ts";
 import { groupSpecOf } from "./reconciler/group-spec.ts";
 
@@ -67,7 +68,7 @@ export function releaseDowntime(after: ClusterView, { old, nodes, hasDisks }: St
     size === 1
       ? "Its only instance stops before the new one starts"
       : "With this `update.batch`, all its instances stop before new ones start";
-  const effect = isBalanced(registry, group) ? ", and its requests fail" : "";
+  const effect = isBalanced(registry, group) ? `, and its requests wait for up to ${HOLD_MS / 1000} s` : "";
   const text = `Downtime: scaling group ${group.name} is down until the release is ready${effect}. ${order}, because ${cause}.`;
   return [{ ...requestedLoss("uptime", text), isGroupDowntime: true }];
 }

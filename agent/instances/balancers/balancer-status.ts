@@ -2,7 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { BalancerTraffic } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Pool } from "#shared/scaling-groups/haproxy/config.ts";
-import type { Statistics } from "#shared/scaling-groups/haproxy/replies.ts";
+import { isForBackend, type Statistics } from "#shared/scaling-groups/haproxy/replies.ts";
 import { HTTP_FRONTEND_NAME } from "#shared/scaling-groups/haproxy/site-frontends.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
@@ -97,7 +97,7 @@ export class BalancerStatus {
   #unserved(served: Served | null): string[] {
     const nowMs = this.#deps.clock.monotonicMs();
     const down = this.#pools.filter(({ name }) => {
-      const open = served?.slots.get(name)?.filter(({ isOpen }) => isOpen) ?? [];
+      const open = served?.slots.get(name)?.filter((slot) => slot.isOpen && isForBackend(slot)) ?? [];
       return open.length > 0 && !open.some(({ isUp }) => isUp);
     });
     this.#downSinceMs = new Map(down.map(({ name }) => [name, this.#downSinceMs.get(name) ?? nowMs]));

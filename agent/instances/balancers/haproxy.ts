@@ -19,6 +19,7 @@ import {
   type Pool,
 } from "#shared/scaling-groups/haproxy/config.ts";
 import {
+  isForBackend,
   keyOfSlot,
   parseReloads,
   serverStateFile,
@@ -119,7 +120,7 @@ export class Haproxy {
   async busySlots(matches: (slot: Slot) => boolean): Promise<readonly BusySlots[]> {
     const found: BusySlots[] = [];
     for (const [age, worker] of (await findWorkers(this.#directory)).entries()) {
-      const slots = (await worker.slots()).filter(matches);
+      const slots = (await worker.slots()).filter((slot) => isForBackend(slot) && matches(slot));
       if (slots.length === 0) continue;
       const busy = await (age === 0 ? worker.busyAmong(closedOf(slots)) : this.#old.busySlotsOf(worker));
       found.push({

@@ -2,6 +2,14 @@ import type { Routes } from "#shared/scaling-groups/address-balancers.ts";
 import type { Backend } from "#shared/scaling-groups/balancer-backends.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
+import {
+  HOLD_DEFAULTS,
+  HOLD_SCRIPT,
+  HOLD_SCRIPT_FILE,
+  holdFrontends,
+  holdServer,
+  ifHolding,
+} from "./holding.ts";
 
 // One HAProxy serves all of a host's groups, sites and addresses. Backends are set at runtime (Management Guide, 9.3),
 // so a release needs no reload. Other changes need a new worker process, which takes the listening sockets from the old
@@ -66,6 +74,7 @@ export interface Pool {
   readonly entrance: "port" | "https" | "address";
   /** The scaling group or standalone instance. The ID is null while an address has no target. */
   readonly workload: { readonly id: string | null; readonly name: string };
+  readonly isHttp: boolean;
   readonly lines: readonly string[];
   /** The options of the servers' health check, or null. */
   readonly check: string | null;
@@ -91,7 +100,8 @@ export function descriptionOf(plan: HaproxyPlan): string {
 }
 
 export function frontendFiles({ frontends }: HaproxyPlan): Readonly<Record<string, string>> {
-  return Object.fromEntries(frontends.flatMap(({ files = {} }) => Object.entries(files)));
+  const own = frontends.flatMap(({ files = {} }) => Object.entries(files));
+  return { [HOLD_SCRIPT_FILE]: HOLD_SCRIPT, ...Object.fromEntries(own) };
 }
 
 export function haproxyConfig(plan: HaproxyPlan, servers: Servers): string {
@@ -107,12 +117,13 @@ function render({ threads, frontends, pools }: HaproxyPlan, servers: Servers, de
   const listening = frontends.filter(({ binds }) => binds.length > 0);
   const sections: readonly (readonly [string, readonly string[]])[] = [
     ["global", globalLines(threads, listening, description)],
-    ["defaults", DEFAULTS],
+    ["defaults", [...DEFAULTS, ...HOLD_DEFAULTS]],
     // From 3.3 on, HAProxy refuses a frontend with the name of a backend.
     ["frontend to-relay", RELAY_FRONTEND],
     ["backend relay", RELAY_BACKEND],
+    ...holdFrontends(LONGEST_TIMEOUT_MS),
     ...listening.map((one) => [`frontend to-${one.name}`, frontendLines(one)] as const),
-    ...pools.map((one) => [`backend ${one.name}`, poolLines(one, servers.get(one.name) ?? [])] as const),
+    ...pools.map((one) => [`backend ${one.name}`, poolLines(one, servers.get(one.name))] as const),
   ];
   const lines = sections.flatMap(([name, own]) => [name, ...own.map((line) => `  ${line}`)]);
   return `${["# Written by muster, which overwrites any change.", ...lines].join("\n")}\n`;
@@ -150,6 +161,7 @@ function globalLines(
     "ssl-default-bind-options ssl-min-ver TLSv1.2",
     "ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20",
     "ssl-load-extra-files none",
+    ...ifHolding([`lua-load-per-thread ${HOLD_SCRIPT_FILE}`]),
   ];
 }
 
@@ -191,16 +203,21 @@ function frontendLines({ binds, bindOptions, connectionsMax, lines }: Frontend):
   return [...bindLines, `maxconn ${connectionsMax}`, ...lines];
 }
 
-function poolLines({ lines, check }: Pool, servers: readonly (Backend | null)[]): readonly string[] {
+/** `servers` is undefined in a description, which leaves out all that changes at runtime. */
+function poolLines(
+  { isHttp, lines, check, routes }: Pool,
+  servers: readonly (Backend | null)[] | undefined,
+): readonly string[] {
   return [
     ...lines,
     // Without checks, a backend that started as down would stay down.
     ...(check === null ? [] : ["load-server-state-from-file global", `default-server ${check}`]),
-    ...servers.map((server, index) => {
+    ...(servers ?? []).map((server, index) => {
       const target = server
         ? `${hostInUrl(server.address)}:${server.port}`
         : `127.0.0.1:${UNUSED_PORT} disabled`;
       return `server n${index + 1} ${target}`;
     }),
+    ...holdServer({ isHttp, isOpen: servers !== undefined && routes.isAwaited === true }),
   ];
 }

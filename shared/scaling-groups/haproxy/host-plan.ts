@@ -3,6 +3,7 @@ import {
   routesOfTarget,
   type AddressClients,
 } from "#shared/scaling-groups/address-balancers.ts";
+import { isAwaited } from "#shared/scaling-groups/awaited-backends.ts";
 import { balancerSpecFor } from "#shared/scaling-groups/balancer-backends.ts";
 import {
   ANY_HOSTS,
@@ -19,6 +20,7 @@ import { lacksIpv6 } from "#shared/registry/level-6/readers.ts";
 import { addressOfGroup, addressTargetOf } from "#shared/registry/queries/addresses.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { publishedPortsOf } from "#shared/registry/queries/publications.ts";
+import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { certificateSourcesOf, type Site } from "#shared/registry/queries/sites.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -99,7 +101,7 @@ function portParts(view: ClusterView, host: Host): readonly Part[] {
       workload: workloadOf({ group }),
       ...poolSection(balancing, group.id),
       size: group.desired,
-      routes: { backends },
+      routes: { backends, isAwaited: isReconciled(group) && isAwaited(view, { group }) },
     };
     return { frontends: [portFrontend(name, balancing, { binds, trusted: host.trusted })], pools: [pool] };
   });

@@ -3,7 +3,8 @@ import {
   type BalancerSettings,
   type HealthMonitor,
 } from "#shared/scaling-groups/balancer-policy-settings.ts";
-import type { Pool } from "./config.ts";
+import { LONGEST_TIMEOUT_MS, type Pool } from "./config.ts";
+import { HOLD_MS, holdTimeoutRule } from "./holding.ts";
 
 const TUNNEL_IDLE_TIMEOUT_MS = 3_600_000;
 
@@ -16,7 +17,7 @@ export type PoolSettings = Pick<BalancerSettings, "isHttp" | "nodeMs" | "method"
 export function poolSection(
   { isHttp, nodeMs, method, cookie, monitor }: PoolSettings,
   cookieKey = "",
-): Pick<Pool, "lines" | "check"> {
+): Pick<Pool, "isHttp" | "lines" | "check"> {
   const lines = [
     `mode ${isHttp ? "http" : "tcp"}`,
     `timeout server ${nodeMs}ms`,
@@ -27,6 +28,7 @@ export function poolSection(
       ? [
           "retry-on conn-failure empty-response",
           "http-request disable-l7-retry unless { method GET HEAD OPTIONS }",
+          ...holdTimeoutRule(Math.min(nodeMs + HOLD_MS, LONGEST_TIMEOUT_MS)),
         ]
       : []),
     ...(cookie === null
@@ -37,7 +39,7 @@ export function poolSection(
         ]),
     ...(monitor === null ? [] : checkLines(monitor)),
   ];
-  return { lines, check: monitor && checkOptions(monitor) };
+  return { isHttp, lines, check: monitor && checkOptions(monitor) };
 }
 
 function checkLines({ timeoutS, http }: HealthMonitor): readonly string[] {

@@ -82,7 +82,7 @@ export function addressPools(
   trusted: readonly string[] | null,
 ): readonly Pool[] {
   const pool = (name: string, own: Pick<PoolSettings, "isHttp" | "monitor">, to: Pool["routes"]): Pool => {
-    const { lines, check } = poolSection({
+    const { lines, ...section } = poolSection({
       ...own,
       nodeMs: LONGEST_TIMEOUT_MS,
       method: "roundrobin",
@@ -90,7 +90,7 @@ export function addressPools(
     });
     const http = [INTERNAL_KEEP_ALIVE, ...(trusted === null ? [] : forwardingFilter(trusted))];
     const all = [...lines, ...keepalives("srvtcpka"), ...(own.isHttp ? http : [])];
-    return { name, entrance: "address", workload, lines: all, check, size: routes.size, routes: to };
+    return { name, entrance: "address", workload, ...section, lines: all, size: routes.size, routes: to };
   };
   const { isHttp, monitor, first, further } = routes;
   return [

@@ -1,5 +1,6 @@
 import type { Backend } from "#shared/scaling-groups/balancer-backends.ts";
 import type { Bind } from "./config.ts";
+import { HOLD_SLOT } from "./holding.ts";
 
 // Parsers for the replies of HAProxy's sockets (Management Guide, 9). Columns differ between versions.
 
@@ -19,6 +20,9 @@ const FORCED_MAINTENANCE = 1;
 
 /** Returns how commands name a slot. */
 export const keyOfSlot = ({ pool, name }: Pick<Slot, "pool" | "name">): string => `${pool}/${name}`;
+
+/** Whether a slot is for an instance, rather than the one that holds requests. */
+export const isForBackend = ({ name }: Slot): boolean => name !== HOLD_SLOT;
 
 /** Parses `show servers state`. */
 export function parseServerSlots(output: string): readonly Slot[] {
@@ -42,7 +46,9 @@ export function parseServerSlots(output: string): readonly Slot[] {
 
 /** Returns the content of `STATE_FILE`, which begins with the version of its format. */
 export function serverStateFile(slots: readonly Slot[]): string {
-  const lines = slots.flatMap(({ isOpen, pool, state }) => (isOpen ? state.with(1, pool).join(" ") : []));
+  const lines = slots
+    .filter(isForBackend)
+    .flatMap(({ isOpen, pool, state }) => (isOpen ? state.with(1, pool).join(" ") : []));
   return `${["1", ...lines].join("\n")}\n`;
 }
 

@@ -234,3 +234,27 @@ test.runIf(IS_EXTENDED)(
     expect(await instances()).toEqual(before);
   },
 );
+
+test.runIf(IS_EXTENDED)(
+  "an only instance that stops first drops no request in a release, a failed one, a restart or a drain",
+  { timeout: 240_000 },
+  async () => {
+    await succeeds(cli.run("scaling-groups", "resize", "farm", "1"));
+    await change({ update: { min_healthy_s: 1, surge: false } });
+    expect(await responsesDuring(() => succeeds(update("second")))).toEqual(["first", "second"]);
+    const [host] = (await hosts()) as [string];
+    for (const work of [
+      async () => expect(await update("crashing")).toMatchObject({ code: 1 }),
+      () => runShellOn(balancer, RESTART),
+      () => succeeds(cli.run("drain", host)),
+    ])
+      expect(await responsesDuring(work)).toEqual(["second"]);
+    await succeeds(cli.run("undrain", host));
+    await succeeds(cli.run("scaling-groups", "resize", "farm", "0"));
+    expect(await request()).toBe("HTTP 503");
+
+    await change({ update: { min_healthy_s: 6, surge: true } });
+    await succeeds(update("first"));
+    await succeeds(cli.run("scaling-groups", "resize", "farm", "2"));
+  },
+);

@@ -34,7 +34,10 @@ test.runIf(process.getuid?.() === 0)(
     const request = `req -x509 -newkey rsa:2048 -nodes -subj /CN=${SITE} -addext subjectAltName=DNS:${SITE}`;
     await exec("sh", ["-c", `openssl ${request} -keyout - >${pem}`]);
     await run(`secrets set pem --file ${pem}`);
-    const images = { site: { command: ["/usr/bin/python3", "-m", "http.server", "$PORT"] } };
+    // The start takes longer than the load balancer retries a connection.
+    const images = {
+      site: { command: ["/bin/sh", "-c", "sleep 4; exec /usr/bin/python3 -m http.server $PORT"] },
+    };
     await writeFile(file, JSON.stringify({ images }));
     await run(`apply -f ${file} --yes`);
     const statusOfSite = async (): Promise<string> => {
@@ -70,6 +73,12 @@ test.runIf(process.getuid?.() === 0)(
       agent.call("/muster/v1/instances/shop", { method: "PATCH", body, auth: AUTH });
     expect((await patch({ health: "/" })).status).toBeLessThan(300);
     await expect.poll(statusOfSite, LONG).toBe("200");
+    const restart = { isDone: false };
+    const restarted = run("instances restart shop").finally(() => (restart.isDone = true));
+    const statuses = new Set<string>();
+    while (!restart.isDone) statuses.add(await statusOfSite());
+    expect(await restarted).toContain("restarted instance shop");
+    expect([...statuses.add(await statusOfSite())]).toEqual(["200"]);
     await expect.poll(async () => (await patch({ health: {} })).status, LONG).toBeLessThan(300);
     await expect.poll(() => run("instances show shop"), LONG).not.toContain("health check");
     await run("instances delete shop --yes");

@@ -8,6 +8,7 @@ import { afterAll, expect, test } from "vitest";
 import { isRefusedByHaproxy } from "#agent/instances/balancers/haproxy-trial.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { haproxyConfig, REPLACED_FILE, type Pool } from "#shared/scaling-groups/haproxy/config.ts";
+import { HOLD_SCRIPT, HOLD_SCRIPT_FILE } from "#shared/scaling-groups/haproxy/holding.ts";
 import { poolSection } from "#shared/scaling-groups/haproxy/pool-settings.ts";
 import { portFrontend } from "#shared/scaling-groups/haproxy/port-frontends.ts";
 import { sessionPersistence, parseBalancingPolicy } from "#test/support/instances/load-balancing-policy.ts";
@@ -46,12 +47,13 @@ test.each([
   expect(fault).toBeNull();
   if (balancing === null) throw new Error("nothing to balance");
   const frontend = portFrontend("farm", balancing, { binds: [{ address: "::", port: 80 }], trusted: [] });
-  const pool = { name: "farm", ...poolSection(balancing, "key") } as Pool;
+  const pool = { name: "farm", ...poolSection(balancing, "key"), routes: {} } as Pool;
   const config = haproxyConfig(
     { threads: 1, frontends: [frontend], pools: [pool], fingerprints: [] },
     new Map([["farm", [null, { address: "::1", port: 15_000 }]]]),
   );
   writeFileSync(join(directory, REPLACED_FILE), "");
+  writeFileSync(join(directory, HOLD_SCRIPT_FILE), HOLD_SCRIPT);
   expect(config).toContain(line);
   // HAProxy refuses equal names only from 3.3 on.
   const names = config.match(/(?<=^(?:front|back)end ).+/gm) ?? [];

@@ -7,7 +7,10 @@ const planChange = (section: string, before: object, after: object) =>
 const BOX = { image: "box", memory: "256M" };
 
 test.each([
-  [{ volumes: { "/data": "1G" }, port: 8080 }, /web is down .* requests fail\. Its only instance .* volumes/],
+  [
+    { volumes: { "/data": "1G" }, port: 8080 },
+    /web is down .* requests wait for up to 60 s\. Its only instance .* volumes/,
+  ],
   [{}, /Its only instance stops before the new one starts, because `update.surge` is off/],
   [{ size: 2, update: { surge: false, batch: 2 } }, /all its instances stop/],
   [{ port: 8080 }, null],

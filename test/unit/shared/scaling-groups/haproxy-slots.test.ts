@@ -37,6 +37,34 @@ describe("a pool's server slots", () => {
     ]);
   });
 
+  describe("while an instance is awaited", () => {
+    const withHold = (isOpen: boolean, own = slots) => [
+      ...own,
+      { pool: "web", name: "hold", address: "-", port: 0, isOpen, isUp: isOpen, state: [] },
+    ];
+    const closed = slots.slice(2);
+
+    test("begin to hold before the last backend closes, and end after the next has opened", () => {
+      expect(slotUpdateCommands(pool({ backends: [], isAwaited: true }), withHold(false))).toEqual([
+        "set server web/hold state ready",
+        "set server web/n1 state maint",
+        "set server web/n2 state maint",
+      ]);
+      expect(slotUpdateCommands(pool({ backends: [three] }), withHold(true, closed))).toEqual([
+        "set server web/n3 addr 10.0.0.1 port 15003",
+        "set server web/n3 state ready",
+        "set server web/hold state maint",
+      ]);
+    });
+
+    test("keep the backends that may be ready, and take no other", () => {
+      const awaited = pool({ backends: [one, two, three], isAwaited: true });
+      expect(slotUpdateCommands(awaited, withHold(true))).toEqual([]);
+      const servers = serversOf([awaited], new Map([["web", withHold(true)]]));
+      expect(servers.get("web")?.filter(Boolean)).toEqual([one, two]);
+    });
+  });
+
   test("keep their backends in a new worker", () => {
     const servers = serversOf([pool({ backends: [two, three] })], new Map([["web", slots]]));
     expect(servers.get("web")?.slice(0, 3)).toEqual([three, two, null]);
