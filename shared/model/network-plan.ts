@@ -56,6 +56,8 @@ export interface PlannedService {
   } | null;
   /** The containers that get everything else. */
   readonly backends: readonly string[];
+  /** Set while a container is expected soon. Other SYNs are then dropped instead of refused, so clients repeat them. */
+  readonly isAwaited?: true;
 }
 
 export interface PlannedPublication {

@@ -229,7 +229,7 @@ function dispatching(
 function serviceChains({ services, subnet, resolver }: NetworkPlan, names: NetworkNames): Chains {
   const [containers, gateway] = [`"${names.container}*"`, text.gatewayOf(subnet)];
   const chainOf = (address: string): string => `service_${text.ipv4(address).replaceAll(".", "_")}`;
-  const perService = services.map(({ address, proxy, backends }) => {
+  const perService = services.map(({ address, proxy, backends, isAwaited }) => {
     const ports = proxy?.ports
       ? `tcp dport { ${proxy.ports.map((one) => text.port(one)).join(", ")} }`
       : "meta l4proto tcp";
@@ -237,6 +237,8 @@ function serviceChains({ services, subnet, resolver }: NetworkPlan, names: Netwo
     const rules = [
       ...proxied,
       ...balancing("meta nfproto ipv4", backends),
+      // A dropped SYN leaves no tracked connection, so its retransmission is translated by the rules of that time.
+      ...(isAwaited === true ? ["meta l4proto tcp drop"] : []),
       `ip protocol icmp dnat ip to ${gateway}`,
     ];
     return [chainOf(address), rules] as const;

@@ -39,6 +39,8 @@ export interface ReadyContainers {
   readonly serving: readonly ReadyContainer[];
   /** Whether `serving` is all that the load balancers would call. */
   readonly isComplete: boolean;
+  /** Whether the workload is between two instances. */
+  readonly isAwaited: boolean;
 }
 
 interface Listeners {
@@ -77,6 +79,7 @@ export function serviceOf(
   return {
     proxy: port === undefined || ports?.length === 0 ? null : { ports, address: at.balancer, port },
     backends: ready.serving.map(({ address }) => address),
+    ...(ready.isAwaited && { isAwaited: true }),
   };
 }
 
@@ -87,12 +90,12 @@ export function serviceOf(
 function balancedPortsOf(
   view: ClusterView,
   target: AddressTarget,
-  { serving, isComplete }: ReadyContainers,
+  { serving, isComplete, isAwaited }: ReadyContainers,
 ): readonly number[] | null {
   const instances = instancesOf(view, target);
   const listensOnPort = (one: Instance): boolean =>
     containerPortsOf(one).length === 0 &&
-    (serving.length === 0 || !hasOwnNetwork(one) || getsRequests(view, target));
+    ((serving.length === 0 && !isAwaited) || !hasOwnNetwork(one) || getsRequests(view, target));
   if (instances.some(listensOnPort)) return null;
   const isHttp = "group" in target && isBalancedByRequest(view, target.group);
   if (isComplete && !isHttp) return [];
@@ -109,7 +112,7 @@ export function readyContainersOf(
 ): ReadyContainers {
   const { registry, membership } = view;
   const target = workloadNamed(registry, name);
-  const { backends, unheard } = routesOfTarget(view, target).routes;
+  const { backends, unheard, isAwaited = false } = routesOfTarget(view, target).routes;
   const routed = new Set(backends.map(({ address, port }) => `${address} ${port}`));
   const all = instancesOf(view, target).flatMap((instance) => {
     const host = registry.members.get(assignedHostOf(instance) ?? "");
@@ -123,7 +126,12 @@ export function readyContainersOf(
   });
   const responsive = all.filter(({ isSilent }) => !isSilent);
   const serving = responsive.length > 0 ? responsive : all;
-  return { all, serving, isComplete: serving.length >= Math.max(backends.length, 1) };
+  return {
+    all,
+    serving,
+    isComplete: serving.length >= Math.max(backends.length, 1),
+    isAwaited: isAwaited && serving.length + backends.length === 0,
+  };
 }
 
 /** Returns the ports that every host serves. During a release, the newest ready container decides where one leads. */

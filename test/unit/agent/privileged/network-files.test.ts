@@ -90,3 +90,9 @@ test.each<[string, Partial<HostNetwork["plan"]>]>([
     "invalid root helper request",
   );
 });
+
+test("a name drops connections only while its container is awaited", () => {
+  const services = [{ address: "10.208.0.2", proxy: null, backends: [], isAwaited: true }];
+  expect(textOf({ ...NETWORK, plan: { ...NETWORK.plan, services } })).toContain("meta l4proto tcp drop");
+  expect(textOf(NETWORK)).not.toContain("meta l4proto tcp drop");
+});

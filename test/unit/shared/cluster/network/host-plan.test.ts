@@ -305,6 +305,18 @@ describe("a name", () => {
     expect(plannedWith(db, report).plan.services).toMatchObject([service]);
   });
 
+  test.each<[Partial<Instance>, object]>([
+    [{ wanted: "up" }, { proxy: null, backends: [], isAwaited: true }],
+    [
+      { wanted: "up", container_port: 3306 },
+      { ...proxied([3306]), isAwaited: true },
+    ],
+    [{ wanted: "down" }, proxied(null)],
+  ])("makes connections wait for a container that stops only if it will start again: %j", (db, service) => {
+    const { services } = plannedWith(db, { ...UP, state: "stopping" }).plan;
+    expect(services).toEqual([{ address: expect.any(String), ...service }]);
+  });
+
   test("leads through the load balancer to a host without a tunnel", () => {
     expect(plannedWith({ container_port: 3306 }, UP, {}, [2]).plan.services).toMatchObject([proxied([3306])]);
   });
