@@ -14,7 +14,7 @@ Maintainer: ${MAINTAINER}
 Installed-Size: ${kib}
 Depends: libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 8), systemd
 Recommends: bash-completion, conntrack, dbus, dnsmasq-base, e2fsprogs, iproute2, nftables, wireguard-go, wireguard-tools
-Suggests: age, haproxy, postgresql, pgbackrest, qemu-system-x86, qemu-utils, lvm2, runc | crun, catatonit, skopeo, umoci, zstd, ovmf
+Suggests: age, haproxy, postgresql, pgbackrest, qemu-system-x86, qemu-utils, nbdkit, libnbd-bin, lvm2, runc | crun, catatonit, skopeo, umoci, zstd, ovmf
 Section: admin
 Priority: optional
 Description: cluster manager for replicated databases, containers and VMs

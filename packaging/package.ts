@@ -46,6 +46,7 @@ const DROP_INS = {
     "database-.service",
     "balancer-.service",
     "fence-.service",
+    "volume-.service",
     "proxy.service",
     "watchdog.service",
   ],

@@ -47,6 +47,7 @@ import type { Container } from "#agent/ports/privileged.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { cpuModelsFor, EMULATED_CPU_MODELS } from "#shared/model/cpu-models.ts";
 import type { HealthMap } from "#shared/model/health.ts";
+import { volumeRootOf, type VolumeRoot } from "./volumes/volume-root.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
 const PRUNE_EVERY_MS = 600_000;
@@ -84,6 +85,13 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   /** The kinds of images from the registry that this host runs. Undefined without root's opt-in or a trial. */
   readonly registryImages: HostInstances["registryImages"];
   readonly cpu: HostInstances["cpu"];
+  /** What this host's volumes need of it. `tag` separates several agents on one machine. */
+  readonly forVolumes: {
+    readonly ports: InstancePortAllocator;
+    readonly root: VolumeRoot;
+    readonly tag: string;
+  };
+  readonly runsContainers: boolean;
   readonly exposureOf: (instance: Instance, desired: DesiredInstance) => Promise<string | null>;
   /** Starts the fence of systemd units, unless it runs or this host has none. */
   readonly startUnitFence: () => Promise<void>;
@@ -221,6 +229,10 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       fake: timed(new FakeDriver()),
     },
     definitions: { variants, isService },
+    forVolumes: { ports, root: volumeRootOf(privileged), tag },
+    get runsContainers() {
+      return !(runtime instanceof Error);
+    },
     get systems() {
       return imageSettings.flatMap(({ name, kind }) => {
         const offer = offerOf(kind);

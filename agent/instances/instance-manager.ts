@@ -108,6 +108,9 @@ import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
 import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables.ts";
 import type { LeftoverPaths } from "#agent/ports/leftovers.ts";
 import type { ValueCipher } from "#shared/model/workload-values.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import { vmReplicas } from "./replication/vm-replicas.ts";
+import { HostVolumes, type VolumeUsers } from "./volumes/host-volumes.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -129,6 +132,7 @@ const NOTIFY_DELAY_MS = 20;
 
 interface Deps extends Pick<StepDeps, "keepOutput"> {
   readonly registry: Registry;
+  readonly membership: Pick<Membership, "view" | "onChange">;
   readonly leaseManager: LeaseManager;
   readonly clock: Clock;
   readonly log: Log;
@@ -175,6 +179,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly redact: Provisioning["redact"];
   readonly backups: InstanceBackups;
   readonly retainedFiles: MeshRetainedFiles;
+  readonly containerVolumes: HostVolumes;
   readonly #deps: Deps;
   readonly #migrations: Migrations;
   readonly #hostDrivers: HostDrivers;
@@ -303,7 +308,21 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         { ...options.backups, dataDir },
       ),
     );
-    new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
+    const { container } = hostDrivers.drivers;
+    const users: VolumeUsers = {
+      hold: disks.hold,
+      wake: (uuid) => this.#wake(uuid),
+      runExclusive,
+      isRunning: (uuid) => runExclusive(uuid, async () => (await container.inspect(uuid)).state === "up"),
+      kill: (uuid) => runExclusive(uuid, () => container.kill(uuid)),
+    };
+    const { tag, ...forVolumes } = hostDrivers.forVolumes;
+    const onChange = (): void => this.#changes.schedule();
+    this.containerVolumes = this.#stack.use(
+      new HostVolumes({ ...deps, ...forVolumes, storage: this.#storage, users, onChange }, tag),
+    );
+    const stores = [vmReplicas({ ...deps, ...workloads, self }), this.containerVolumes.replicas];
+    new ReplicationSecondary({ ...deps, stores }).serve();
     const connect = async (uuid: string, kind: ConsoleKind, attached?: AttachedCommand) => {
       if (attached !== undefined) return attachCommand({ ...deps, drivers: hostDrivers }, uuid, attached);
       if (kind === "output") return outputConsole({ runner: hostDrivers.drivers.process, clock }, uuid);
@@ -403,6 +422,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     if (!this.#haproxy.isFound && ![null, BALANCERS_OFF].includes(this.#balancers.setting))
       this.#deps.log.warn({}, "load balancing is disabled on this host until haproxy is installed");
     await this.#cleaner.scan();
+    await this.containerVolumes.start();
     const known = await Promise.all(
       [...Object.values(this.#drivers), this.#storage].map((one) => one.list()),
     );
@@ -431,6 +451,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),
       ...this.#volumes?.offer,
+      ...(this.#hostDrivers.runsContainers && { containerVolumes: this.containerVolumes.report }),
       output: this.#outputDirectory,
       exports: [...this.#exported],
       ...this.#nextImages.hostReport(),
@@ -535,6 +556,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         },
       },
       ...this.backups.taskHandlers,
+      ...this.containerVolumes.taskHandlers,
       this.retainedFiles.taskHandler,
       { name: VERIFY_OS_TASK, execute: (task) => this.#osInstaller.verify(task) },
       {
@@ -618,7 +640,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
 
   async #holdToReplace(uuid: string, signal: AbortSignal): Promise<Disposable> {
     await this.backups.schedule.interrupt(uuid, signal);
-    return holdToReplace(this.#deps, this.#ensureReconciler(uuid), { uuid, signal });
+    using held = new DisposableStack();
+    held.use(await holdToReplace(this.#deps, this.#ensureReconciler(uuid), { uuid, signal }));
+    held.use(await this.containerVolumes.suspend(uuid, signal));
+    return held.move();
   }
 
   /** Monitors free space on each file system that instances share with the agent. */
@@ -674,6 +699,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         definitions: this.#osInstaller,
         provisioning: this.#provisioning,
         leases: this.#leases,
+        volumes: this.containerVolumes,
         startSlots: this.#startSlots,
         takeFinalBackup: (instance, state) => this.backups.final.take(instance, state, this.#stopped.signal),
         storage: this.#storage,

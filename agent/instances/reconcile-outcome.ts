@@ -66,6 +66,8 @@ export const STOPPING: ReconcileOutcome = { state: "stopping", settled: false, w
 export const RECONCILE_AGAIN: ReconcileOutcome = { state: "starting", settled: false, waitMs: 0 };
 /** Waiting for the registry to record the migration's outcome. */
 export const AWAITING_MIGRATION: ReconcileOutcome = { state: "starting", settled: false, waitMs: RETRY_MS };
+/** The instance is woken once its volumes are served. */
+export const AWAITING_VOLUME: ReconcileOutcome = AWAITING_MIGRATION;
 export const GONE: ReconcileOutcome = { state: null, settled: true, waitMs: IDLE_MS };
 export const STANDING_BY: ReconcileOutcome = { ...GONE, isStandby: true };
 export const SERVING_REPLICA: ReconcileOutcome = { ...STANDING_BY, waitMs: LIVENESS_POLL_MS };

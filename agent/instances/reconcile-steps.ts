@@ -36,6 +36,7 @@ import type { InstanceLeases } from "./leases.ts";
 import {
   RECONCILE_AGAIN,
   AWAITING_MIGRATION,
+  AWAITING_VOLUME,
   GONE,
   IDLE_MS,
   RETRY_MS,
@@ -60,6 +61,8 @@ import { cpuLimitOf } from "#shared/model/vcpus.ts";
 import { unrequestedStopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { reportKill } from "./kill-report.ts";
 import { holdOf } from "#shared/registry/queries/held-workloads.ts";
+import { ownVolumesOf } from "#shared/registry/queries/volumes.ts";
+import type { HostVolumes } from "./volumes/host-volumes.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const CATCH_UP_TIMEOUT_MS = 1000;
@@ -96,6 +99,8 @@ export interface StepDeps {
   readonly keepOutput?: (instance: Instance) => Promise<void>;
   /** See `FinalBackups.take`. Omitted if no disks are backed up. */
   readonly takeFinalBackup?: (instance: Instance, state: "stopped" | "running") => Promise<boolean>;
+  /** Omitted if no container has a volume's record. */
+  readonly volumes?: Pick<HostVolumes, "attach">;
   /** Limits concurrent instance starts. Unlimited if omitted. */
   readonly startSlots?: StartSlots;
 }
@@ -340,6 +345,9 @@ export class ReconcileSteps {
     await driver.kill(this.#uuid);
     await this.#deps.primary.release();
     const paths = await this.#ensureDisks(instance, signal);
+    // The steps until the start may take long, so the volumes are asked for again then.
+    const early = this.#deps.volumes?.attach(instance);
+    if (early !== undefined && "waitsFor" in early) return AWAITING_VOLUME;
     this.#installing = new AbortController();
     const provisions = await provisioning?.provide(
       instance,
@@ -365,8 +373,8 @@ export class ReconcileSteps {
       current.installed !== instance.installed ||
       current.system !== instance.system ||
       !isDeepStrictEqual(
-        [current.env, current.files, current.params],
-        [instance.env, instance.files, instance.params],
+        [current.env, current.files, current.params, current.disks],
+        [instance.env, instance.files, instance.params, instance.disks],
       ) ||
       current.migration !== undefined
     )
@@ -374,10 +382,19 @@ export class ReconcileSteps {
     const { name, system: image, kind, diskTemplate } = current;
     if (INSTANCE_KINDS[kind].isGuest && DISK_TEMPLATES[diskTemplate].isShared)
       await claimDisks(storage.directoryOf(current), current, registry.state);
+    const attached = this.#deps.volumes?.attach(current) ?? { mounts: [] };
+    if ("waitsFor" in attached) return AWAITING_VOLUME;
     const run = Math.max(instance.started, instance.restarted);
     const desired = desiredInstanceOf(registry.state, self, current);
     if (runOwnerOf(current) !== undefined) await this.#claimRun(current);
-    const up = await driver.start({ ...desired, run, ...paths, ...provisions, untilMs });
+    const up = await driver.start({
+      ...desired,
+      run,
+      ...paths,
+      ...provisions,
+      volumeMounts: attached.mounts,
+      untilMs,
+    });
     timings.endPhase("program");
     this.startTimings = timings;
     this.startedMs = clock.monotonicMs();
@@ -545,8 +562,15 @@ export class ReconcileSteps {
       return { state: "stopping", settled: false, waitMs: 0 };
     }
     if (instance.replica?.host === self) return STANDING_BY;
+    if (ownVolumesOf(registry.state, this.#uuid).some(({ replica }) => replica?.host === self)) {
+      // What it has written outside its volumes must not come back with it.
+      await this.#deps.keepOutput?.(instance);
+      await driver.remove(this.#uuid);
+      return STANDING_BY;
+    }
     // The instance's disks, if any, have arrived on its new host, or were restored or rebuilt there.
     if (host !== null && source !== self) {
+      if (this.#instance !== instance) return RECONCILE_AGAIN;
       if (!DISK_TEMPLATES[diskTemplate].isShared) {
         await storage.retireIfSuperseded(instance);
         await storage.remove(this.#uuid, diskTemplate);

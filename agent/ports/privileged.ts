@@ -58,6 +58,17 @@ export interface ContainerNetwork {
   readonly names: readonly { readonly name: string; readonly address: string }[];
 }
 
+/** A volume on a device that a `ContainerVolumeRequest` provides, and where a container has it. */
+export interface VolumeMount {
+  /** The name of the request. */
+  readonly device: string;
+  readonly path: string;
+  /** Whether it is the container's own, which a `PauseRequest` freezes with its disks. */
+  readonly isOwn: boolean;
+  readonly isReadOnly?: boolean;
+  readonly subpath?: string;
+}
+
 export interface Container {
   readonly runtime: "runc" | "crun";
   readonly hostname: string;
@@ -70,6 +81,7 @@ export interface Container {
   readonly root?: "overlay" | "tools";
   /** The paths at which the last disks are mounted as volumes. */
   readonly volumes?: readonly string[];
+  readonly mounts?: readonly VolumeMount[];
   /** Read-only files that are kept in memory: their content in base64, by path. */
   readonly files?: Readonly<Record<string, string>>;
   /** Gives a container without NICs a network of its own. */
@@ -269,6 +281,28 @@ interface Volume {
   readonly disk: string;
 }
 
+export const COPY_ROLES = ["plain", "replicated", "replica"] as const;
+
+/** Serves this host's copy of a volume; see agent/privileged/volumes/volume-copy.sh. */
+export interface StartCopy {
+  /** Names the unit and the device. No other agent on this machine uses it. */
+  readonly name: string;
+  readonly role: (typeof COPY_ROLES)[number];
+  /** A directory of the agent's, which the daemons can write to. */
+  readonly control: string;
+  readonly file: string;
+  /** Where a replica listens. */
+  readonly listen?: { readonly host: string; readonly port: number };
+}
+
+/** Manages a volume of containers. `stop` also kills the containers that have it mounted. The size is in MiB. */
+export type ContainerVolumeRequest = { readonly do: "container-volume"; readonly name: string } & (
+  | (StartCopy & { readonly to: "start" })
+  | { readonly to: "stop" }
+  | { readonly to: "measure" }
+  | { readonly to: "grow"; readonly size: number }
+);
+
 /** Makes a tap device on a bridge of the host, or removes one. */
 export interface TapRequest {
   readonly do: "tap";
@@ -329,6 +363,7 @@ export type PrivilegedRequest =
   | MapsRequest
   | TapRequest
   | VolumeRequest
+  | ContainerVolumeRequest
   | LvmRequest;
 
 /** In a response, says that the root helper serves further requests on this connection. 0.6.0's does so only on request. */

@@ -1,4 +1,5 @@
 import { existsSync } from "node:fs";
+import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
 import {
@@ -12,11 +13,14 @@ import {
 import { gatewayOf, numberIn } from "./network/literals.ts";
 import { namesOf } from "./network/names.ts";
 import { bridgePortCommands } from "./tap-devices.ts";
+import { COPY_SCRIPT } from "./volumes/commands.ts";
 
 // Builds a container's configuration (OCI Runtime Specification 1.0). The root helper generates it, so that no command
 // from the agent runs outside the container.
 
 const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
+/** The directory of the scripts for volumes, which the launcher sources. */
+const VOLUME_SCRIPTS = dirname(COPY_SCRIPT);
 /** The runtime's hook that waits until container-network.sh has connected the container. */
 export const AWAIT_NETWORK = "cat >/run/created && read -r status </run/connected && exit $status";
 export const CHECK_SCRIPT = fileURLToPath(new URL("./check.pl", import.meta.url));
@@ -62,10 +66,10 @@ type Run = Pick<StartUnitRequest, "command" | "variables" | "environment" | "sec
  */
 export function containerLaunchCommand(container: Container, inside: Run, owner: number | null): Run {
   const { runtime, untilS, disks, hostname, nameServers, process: image } = container;
-  const { volumes = [], files = {}, network } = container;
+  const { files = {}, network } = container;
   const secrets = Object.entries(inside.secretFiles ?? {});
-  const numbered = (prefix: string, values: readonly string[], first = 0) =>
-    Object.fromEntries(values.map((value, index) => [`${prefix}${first + index}`, value]));
+  const numbered = (prefix: string, values: readonly string[]) =>
+    Object.fromEntries(values.map((value, index) => [`${prefix}${index}`, value]));
   return {
     command: ["bash", LAUNCHER, String(untilS ?? "-"), runtime, String(owner ?? "-"), ...disks],
     variables: {
@@ -76,7 +80,10 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       MUSTER_ROOT: container.root ?? "",
       MUSTER_USER: `${image?.user.uid ?? 0}:${image?.user.gid ?? 0}`,
       MUSTER_NETWORK: network ? linkOf(network) : "",
-      ...numbered("MUSTER_VOLUME_", volumes, disks.length - volumes.length),
+      MUSTER_VOLUMES: volumesOf(container)
+        .map(({ mountPoint, device, path, subpath }) => [mountPoint, device, path, subpath].join("\n"))
+        .join("\n"),
+      MUSTER_SCRIPTS: VOLUME_SCRIPTS,
       ...numbered("MUSTER_FILE_", Object.values(files)),
       MUSTER_HOSTS: hostsFileOf(container),
       MUSTER_HOSTNAME: hostname,
@@ -85,6 +92,25 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       ...Object.fromEntries(secrets.map(([name, data]) => [`MUSTER_SECRET_${name}`, data])),
     },
   };
+}
+
+/**
+ * Lists a container's volumes, each after those that contain it. pause-disks.ts freezes what is mounted at `diskN`.
+ * `device` is `-` for one of the container's disks.
+ */
+function volumesOf({ disks, volumes = [], mounts = [] }: Container) {
+  const onDisks = volumes.map((path, at) => ({
+    mountPoint: `disk${disks.length - volumes.length + at}`,
+    device: "-",
+    path,
+  }));
+  const onDevices = mounts.map(({ isOwn, ...mount }, at) => ({
+    mountPoint: `${isOwn ? "disk" : "shared"}${disks.length + at}`,
+    ...mount,
+  }));
+  return [...onDisks, ...onDevices]
+    .map((one) => ({ subpath: ".", isReadOnly: false, ...one }))
+    .toSorted((a, b) => a.path.length - b.path.length);
 }
 
 /** See container-network.sh. */
@@ -176,7 +202,6 @@ function mountsOf(container: Container): readonly object[] {
   const bound = (source: string, destination: string, ...options: string[]): object => {
     return { type: "bind", source, destination, options: ["rbind", "nosuid", "nodev", ...options] };
   };
-  const firstVolume = disks.length - volumes.length;
   return [
     fresh("proc", "/proc", "nodev", "noexec"),
     fresh("tmpfs", "/dev", "mode=755", "size=64m"),
@@ -200,10 +225,12 @@ function mountsOf(container: Container): readonly object[] {
           bound("/run/image", "/mnt/image", "ro"),
         ]
       : []),
-    ...disks.slice(1).map((_, at) => {
-      const [index, volume] = [at + 1, volumes[at + 1 - firstVolume]];
-      return bound(volume ? `/run/disk${index}/data` : `/run/disk${index}`, volume ?? mountPointOf(index));
-    }),
+    ...disks
+      .slice(1, disks.length - volumes.length)
+      .map((_, at) => bound(`/run/disk${at + 1}`, mountPointOf(at + 1))),
+    ...volumesOf(container).map(({ path, isReadOnly }, at) =>
+      bound(`/run/volume${at}`, path, ...(isReadOnly ? ["ro"] : [])),
+    ),
     bound(CONTAINER_INIT, "/dev/init", "ro"),
     bound("/run/secrets", SECRETS_MOUNT_POINT, "ro"),
     bound("/run/hosts", "/etc/hosts"),

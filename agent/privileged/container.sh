@@ -6,8 +6,9 @@
 # MUSTER_IDS holds the first ID used on the disks and the number of IDs. Each MUSTER_SECRET_NAME holds a file for
 # /run/secrets, in base64. MUSTER_STOP_SIGNAL names the signal that stops the container's program.
 # MUSTER_ROOT is the container's `root`, and MUSTER_IMAGE its image directory; see agent/ports/privileged.ts.
-# Each MUSTER_FILE_N holds a file in base64. Each MUSTER_VOLUME_N holds the path at which disk N is mounted, and
-# MUSTER_USER the program's UID and GID. With MUSTER_NETWORK, see container-network.sh.
+# Each MUSTER_FILE_N holds a file in base64. MUSTER_VOLUMES has four lines per volume: its mount point here, the name
+# of its device or - for a disk, its path in the container, and the subdirectory to mount there. MUSTER_SCRIPTS is the
+# directory of the scripts for those. MUSTER_USER holds the program's UID and GID. With MUSTER_NETWORK, see container-network.sh.
 set -uo pipefail
 childrenOf() { for pid; do cat /proc/"$pid"/task/*/children 2>/dev/null; done; }
 
@@ -55,7 +56,9 @@ done
 # Arguments: file, its required owner, mount point, -r or -w, further options.
 mountFile() {
 	# Pin the file with a bind mount, so that it cannot be swapped after its type and owner are checked.
-	local held=/run/held-${1##*/}
+	# The agent finds the loop device by this name.
+	local held
+	held=/run/held-${1##*/}@$(stat --format=%i "$1")
 	: >"$held"
 	mount --bind "$1" "$held"
 	if [ ! -f "$held" ] || { [ "$2" != - ] && [ "$(stat --format=%u "$held")" != "$2" ]; }; then
@@ -74,6 +77,19 @@ place=0 mounts=()
 for disk; do
 	mountFile "$disk" "$owner" "disk$place" -w ",discard,errors=remount-ro$([ $place != 0 ] || echo "$layer")"
 	place=$((place + 1))
+done
+volumes=()
+if [ -n "$MUSTER_VOLUMES" ]; then
+	mapfile -t volumes <<<"$MUSTER_VOLUMES"
+	# shellcheck source=volumes/volume-device.sh
+	. "$MUSTER_SCRIPTS/volume-device.sh"
+	# shellcheck source=volumes/container-volumes.sh
+	. "$MUSTER_SCRIPTS/container-volumes.sh"
+fi
+for ((at = 0; at < ${#volumes[@]}; at += 4)); do
+	[ "${volumes[at + 1]}" != - ] || continue
+	mountVolume "${volumes[at + 1]}" "/run/${volumes[at]}"
+	mounts+=("/run/${volumes[at]}")
 done
 mkdir input image
 if [ -n "$MUSTER_IMAGE" ]; then
@@ -139,22 +155,8 @@ for name in "${!MUSTER_FILE_@}"; do
 	if printf '#!' | cmp --silent --bytes=2 - "$file"; then chmod 555 "$file"; else chmod 444 "$file"; fi
 done
 
-# A volume is a directory of its disk, because programs such as initdb refuse one with lost+found in it.
-for name in "${!MUSTER_VOLUME_@}"; do
-	volume=disk${name#MUSTER_VOLUME_}/data
-	if [ ! -e "$volume" ] && [ ! -L "$volume" ]; then
-		# As under Docker, it is like the image's directory. But a program that is not root must own it, or could not write.
-		readOwner "${!name}"
-		[ "${MUSTER_USER%:*}" = 0 ] || uid=$((first + ${MUSTER_USER%:*})) gid=$((first + ${MUSTER_USER#*:}))
-		rm -rf "$volume.new"
-		install --directory --owner="$uid" --group="$gid" --mode="$mode" "$volume.new"
-		mv "$volume.new" "$volume"
-	fi
-	# A disk may have been imported, and a link would lead to the host's files.
-	if [ -L "$volume" ] || [ ! -d "$volume" ]; then
-		echo "muster: the disk of ${!name} holds no volume" >&2
-		exit 125
-	fi
+for ((at = 0; at < ${#volumes[@]}; at += 4)); do
+	prepareVolume $((at / 4)) "/run/${volumes[at]}" "${volumes[at + 2]}" "${volumes[at + 3]}"
 done
 
 # Make cgroups read-only, so that the container stays in the ones used to limit and kill it.

@@ -49,6 +49,7 @@ import {
 import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 import { userOf } from "./unit-users.ts";
 import { pauseCommand, resumeCommand } from "./pause.ts";
+import { handleContainerVolume } from "./volumes/service.ts";
 
 // The root helper, the only part of muster that runs as root. systemd starts it for each connection to a socket that
 // only the agent's user can open; see systemd/muster-privileged.socket. It reads one line and writes one line per
@@ -58,7 +59,7 @@ import { pauseCommand, resumeCommand } from "./pause.ts";
 // Requests (request-validation.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
 // run the lease watchdog and the database proxy as the agent's user; enforce instance leases; attach a tap device to a
 // bridge; run an OS definition; manage VM disks as volumes; list, enable and repair LVM storage; set up the workloads' network;
-// pause an instance's writes for a backup; list the replaced system files that workloads still run.
+// serve containers' volumes; pause an instance's writes for a backup; list the replaced system files that workloads still run.
 //
 // No shell parses names or paths, other users' files are never touched, and only known variables reach root. A VM can
 // open /dev/kvm and its own taps and volumes. Volumes are created only in groups that root has allowed, and only those
@@ -94,6 +95,10 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
     requireAllowedGroup(request.group);
     return { output: (await run("systemd-run", toolArguments(command))).stdout };
   }
+  if (request.do === "container-volume") {
+    if (request.to !== "stop") requireContainersAllowed();
+    return handleContainerVolume(request, { uid, gid });
+  }
   if (request.do === "tap") {
     if (request.to !== null) requireListed("bridge", request.to.bridge, BRIDGE_ALLOWLIST);
     for (const command of tapCommands(request, request.unit === undefined ? uid : userOf(request.unit)))
@@ -109,11 +114,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
   const isRunning = isActive(state);
   switch (request.do) {
     case "start": {
-      if (
-        request.container !== undefined &&
-        lstatSync(CONTAINERS_OPT_IN_FILE, { throwIfNoEntry: false })?.uid !== 0
-      )
-        throw new Error(`containers are not allowed on this host; as root, create ${CONTAINERS_OPT_IN_FILE}`);
+      if (request.container !== undefined) requireContainersAllowed();
       for (const { bridge } of request.container?.cards ?? [])
         requireListed("bridge", bridge, BRIDGE_ALLOWLIST);
       if (state["ActiveState"] !== "inactive")
@@ -220,6 +221,11 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
       };
     }
   }
+}
+
+function requireContainersAllowed(): void {
+  if (lstatSync(CONTAINERS_OPT_IN_FILE, { throwIfNoEntry: false })?.uid !== 0)
+    throw new Error(`containers are not allowed on this host; as root, create ${CONTAINERS_OPT_IN_FILE}`);
 }
 
 /**

@@ -24,6 +24,7 @@ import { block, ipv4, numberIn } from "./network/literals.ts";
 import { BRIDGE_NAME, TAP_NAME } from "./tap-devices.ts";
 import { isSandbox } from "./systemd-units.ts";
 import { isVolumeOf } from "./lvm-volumes.ts";
+import { invalidFieldOf, VOLUME_NAME } from "./volumes/commands.ts";
 
 const KINDS = [
   "start",
@@ -39,6 +40,7 @@ const KINDS = [
   "maps",
   "lvm",
   "volume",
+  "container-volume",
   "tap",
   "install",
   "pause",
@@ -84,6 +86,11 @@ export function parseHelperRequest(text: string): PrivilegedRequest | StreamingR
     return request as unknown as LvmRequest;
   }
   if (kind === "volume") return request as unknown as VolumeRequest; // LVM volume requests are validated later, by `volumeCommand`.
+  if (kind === "container-volume") {
+    const field = invalidFieldOf(request, (path) => typeof path === "string" && PATH.test(path));
+    check(field === null, `bad ${field}`);
+    return request as unknown as PrivilegedRequest;
+  }
   if (kind === "tap") return readTap(request);
   if (kind === "install") return readInstall(request);
   if (kind === "service") return readOwnService(request);
@@ -240,6 +247,12 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     isStringArray(mounts) && mounts.length < disks.length && mounts.every(isMountPoint),
     "bad volume list",
   );
+  const isMount = ({ device, path, subpath = "any" }: UntrustedFields): boolean =>
+    matches(device, VOLUME_NAME) &&
+    isStringArray([path, subpath]) &&
+    [String(path), `/${String(subpath)}`].every(isMountPoint);
+  const { mounts: devices = [] } = container;
+  check(Array.isArray(devices) && devices.every(isMount), "bad volume list");
   const isFile = ([path, data]: [string, unknown]): boolean =>
     isMountPoint(path) && matches(data, /^[A-Za-z0-9+/=]*$/);
   check(typeof files === "object" && files !== null && Object.entries(files).every(isFile), "bad file list");

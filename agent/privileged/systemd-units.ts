@@ -82,14 +82,18 @@ const PROGRAM_PROPERTIES = [
   "UMask=0000",
 ];
 
-/** Additional settings for a container's launcher, which keeps running as root. */
-const CONTAINER_PROPERTIES = [
-  "KillMode=mixed", // The launcher forwards SIGTERM to the container.
-  // systemd looks `block-loop` up when the unit starts, and Debian 13 does not load that driver at boot.
+/** systemd looks `block-loop` up when a unit starts, and Debian 13 does not load that driver at boot. */
+const LOOP_DEVICES = [
   "Wants=modprobe@loop.service",
   "After=modprobe@loop.service",
   "DevicePolicy=closed",
   "DeviceAllow=/dev/loop-control rw",
+];
+
+/** Additional settings for a container's launcher, which keeps running as root. */
+const CONTAINER_PROPERTIES = [
+  "KillMode=mixed", // The launcher forwards SIGTERM to the container.
+  ...LOOP_DEVICES,
   "DeviceAllow=block-loop rw",
   "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK AF_PACKET",
 ];
@@ -151,7 +155,7 @@ function runArguments(
 }
 
 /** A mount point in the unit's own tmpfs, which the agent cannot redirect. */
-const fixedPath = (index: number): string => `/var/lib/muster/${index}`;
+export const fixedPath = (index: number): string => `/var/lib/muster/${index}`;
 
 export function unitCommandOf(request: StartUnitRequest): Pick<StartUnitRequest, "command" | "variables"> {
   const { container, unit, folders: directories, command, variables, environment } = request;
@@ -354,6 +358,55 @@ export function toolArguments(
   ];
   return runArguments(
     ["--collect", "--wait", "--pipe", `--description=manages ${needs} for muster`],
+    properties,
+    command,
+  );
+}
+
+/** Returns the systemd-run arguments for volumes/volume-copy.sh, whose two directories are staged. */
+export function volumeCopyArguments(
+  service: string,
+  command: readonly string[],
+  stage: string,
+): readonly string[] {
+  const properties = [
+    ...COMMON_PROPERTIES,
+    ...LOOP_DEVICES,
+    "DeviceAllow=block-loop rw",
+    "DeviceAllow=/dev/fuse rw",
+    "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
+    ...[0, 1].map((index) => `BindPaths=${stage}/${index}:${fixedPath(index)}`),
+    "BindPaths=/run/systemd/notify",
+    "NotifyAccess=all",
+    "KillMode=mixed",
+    "TimeoutStartSec=30",
+    "TimeoutStopSec=15",
+    "SyslogIdentifier=muster-volume",
+    // Every write of the volume's users waits for these processes.
+    `OOMScoreAdjust=${OOM_SCORES.proxy}`,
+    `CPUWeight=${CPU_WEIGHTS.proxy}`,
+  ];
+  const options = [
+    "--collect",
+    "--service-type=notify",
+    `--unit=${service}`,
+    "--description=a copy of a volume, run by muster",
+  ];
+  return runArguments(options, properties, command);
+}
+
+/** Returns the systemd-run arguments for volumes/volume-file-system.sh. A resize must not be cut short. */
+export function volumeToolArguments(command: readonly string[]): readonly string[] {
+  const properties = [
+    ...LOOP_DEVICES,
+    "DeviceAllow=block-loop rwm",
+    "ProtectSystem=strict",
+    "ProtectHome=yes",
+    "PrivateNetwork=yes",
+    "RuntimeMaxSec=6h",
+  ];
+  return runArguments(
+    ["--collect", "--wait", "--pipe", "--description=measures or grows a volume for muster"],
     properties,
     command,
   );

@@ -159,6 +159,7 @@ export async function openInstances(
   const deps = {
     ...common,
     keepOutput: (instance: Instance) => keptOutputs.keep(instance),
+    membership,
     leaseManager,
     timings,
     images,

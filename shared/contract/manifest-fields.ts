@@ -38,6 +38,7 @@ import { Vcpus } from "#shared/model/vcpus.ts";
 import { ContainerPort } from "#shared/model/container-network.ts";
 import { Health } from "#shared/model/health.ts";
 import { HttpsSpec } from "#shared/model/https.ts";
+import { Size, VolumesSpec } from "./manifest-volumes.ts";
 
 // The descriptions of images, instances and scaling groups. A manifest and the native API share them.
 
@@ -57,13 +58,6 @@ export const byName = <T extends TSchema>(key: TString, value: T, names: string,
 /** Limit on the entries of a map with values of any form. More would exceed the limit on its size anyway. */
 export const FREE_FORM_ENTRIES = { maxProperties: 8192 };
 
-export const Size = Type.Union(
-  [
-    Type.Integer({ minimum: 1, maximum: limits.INSTANCE_MIB_MAX }),
-    Type.String({ pattern: "^ *[0-9]{1,12}(?:\\.[0-9]{1,6})? *(?:[MGTmgt][Ii]?[Bb]?)? *$" }),
-  ],
-  { description: "a size such as 512M or 2G, or a number of MiB" },
-);
 export const Name = Type.String({ minLength: 1, maxLength: 253 });
 const Text = Type.String({ minLength: 1, maxLength: limits.INSTANCE_TEXT_CHARS_MAX });
 const ImageReference = Type.String({
@@ -168,7 +162,7 @@ const INSTANCE_SPEC = {
   vcpus: Vcpus,
   spindles: INSTANCE_FIELDS.spindles,
   disks: Type.Array(Disk, { maxItems: limits.INSTANCE_DISKS_MAX }),
-  volumes: byMountPath(Size, limits.INSTANCE_DISKS_MAX, "A container's lasting directories: sizes by path."),
+  volumes: VolumesSpec,
   disk_template: about(DiskTemplate, "Default: file, or diskless without disks. Cannot be changed."),
   disk_format: Type.Enum(["raw", "qcow2"], { description: "Cannot be changed." }),
   nics: Type.Array(Nic, { maxItems: limits.INSTANCE_NICS_MAX, description: "Default: one NIC." }),

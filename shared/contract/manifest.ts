@@ -11,15 +11,7 @@ import { Address, Tags } from "#shared/registry/records/shared-field-schemas.ts"
 import { DeployScope, UserRole } from "#shared/model/user-roles.ts";
 import { allowingExtensions } from "./check-document.ts";
 import { Losses } from "./dry-run.ts";
-import {
-  about,
-  byName,
-  fields,
-  FREE_FORM_ENTRIES,
-  ImageSpec,
-  InstanceSpec,
-  Size,
-} from "./manifest-fields.ts";
+import { about, byName, fields, FREE_FORM_ENTRIES, ImageSpec, InstanceSpec } from "./manifest-fields.ts";
 import { ScalingName, ScalingGroupSpec } from "./scaling-groups.ts";
 import { TaskSpec } from "./tasks.ts";
 import { TASK_NAME_CHARS_MAX, TaskName, TASKS_MAX } from "#shared/model/tasks.ts";
@@ -29,6 +21,8 @@ import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { DEFAULT_ENGINE, EngineKind } from "#shared/model/engine-kinds.ts";
 import { Locale } from "#shared/model/locales.ts";
 import { Extensions, MajorVersion } from "#shared/model/storage-fields.ts";
+import { VOLUME_NAME_RULE, VolumeName } from "#shared/model/volume-mounts.ts";
+import { Size, VolumeSpec } from "./manifest-volumes.ts";
 
 // The file of `muster apply` and `muster export`: docs/reference/MANIFEST.md.
 
@@ -198,6 +192,12 @@ export const Manifest = fields({
   ),
   databases: byName(named(limits.SET_NAME), DatabaseSpec, `at most 63 ${WORD}`, limits.NODES_MAX),
   sharding: about(ShardingSpec, "Turns on vshard for the databases that have a role in it. Since 0.6.0."),
+  volumes: byName(
+    VolumeName,
+    Type.Union([VolumeSpec, Type.Null()], { description: "a map with size, grow and replicas" }),
+    VOLUME_NAME_RULE,
+    limits.VOLUMES_MAX,
+  ),
   instances: byName(InstanceName, InstanceSpec, INSTANCE_NAME_RULE, limits.INSTANCES_MAX),
   scaling_groups: byName(ScalingName, ScalingGroupSpec, "one line of text", limits.SCALING_GROUPS_MAX),
   tasks: byName(TaskName, TaskSpec, `at most ${TASK_NAME_CHARS_MAX} ${WORD}`, TASKS_MAX),

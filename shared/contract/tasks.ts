@@ -19,6 +19,7 @@ export const TASK_TEMPLATE_FIELDS = [
   "env_file",
   "params",
   "files",
+  "volumes",
   "uses",
   "container_port",
   "host_network",
@@ -27,12 +28,10 @@ export const TASK_TEMPLATE_FIELDS = [
   "stop_timeout_s",
 ] as const;
 
-const NO_DATA = "a run keeps no data; use a database";
 const NOT_SERVING = "a task serves no requests";
 /** What an anchor that a task shares with a scaling group is likely to have, and why a task does not take it. */
 const WHY_NOT_IN_TASKS = {
-  volumes: NO_DATA,
-  disks: NO_DATA,
+  disks: "a run keeps no data; use a named volume or a database",
   health: NOT_SERVING,
   port: NOT_SERVING,
   https: NOT_SERVING,

@@ -2,7 +2,8 @@ import { Type, type Static } from "typebox";
 
 import { Nullable } from "#shared/model/nullable.ts";
 import { INSTANCE_GRACE_S_MAX } from "#shared/registry/limits.ts";
-import { fields, InstanceSpec, Name, Size } from "./manifest-fields.ts";
+import { fields, InstanceSpec, Name } from "./manifest-fields.ts";
+import { Size } from "./manifest-volumes.ts";
 import { GuestState } from "#shared/model/instance-backups.ts";
 import { BackupStanding } from "#shared/model/stored-backups.ts";
 

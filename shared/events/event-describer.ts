@@ -6,9 +6,16 @@ import { DATABASE_EVENTS, stagedChangeIn } from "./database-events.ts";
 import type { Describer, Describers, EntryView, Sentences } from "./describer.ts";
 import { TASK_EVENTS } from "./task-events.ts";
 import { WORKLOAD_EVENTS } from "./workload-events.ts";
+import { VOLUME_EVENTS } from "./volume-events.ts";
 
 /** Within a log entry, events follow this order. A table that is missing here only serves storage. */
-const DESCRIBERS: Describers = { ...CLUSTER_EVENTS, ...DATABASE_EVENTS, ...WORKLOAD_EVENTS, ...TASK_EVENTS };
+const DESCRIBERS: Describers = {
+  ...CLUSTER_EVENTS,
+  ...DATABASE_EVENTS,
+  ...VOLUME_EVENTS,
+  ...WORKLOAD_EVENTS,
+  ...TASK_EVENTS,
+};
 
 const TABLES = Object.entries(DESCRIBERS).flatMap(([own, describer]) =>
   COLLECTIONS.filter(({ property }) => property === own).map(({ name }) => ({

@@ -12,7 +12,7 @@ import { findExport } from "./export-lookup.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
 import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
-import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { keepsDataInVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { retainedEntryOf } from "#shared/model/retained-files.ts";
 import { retainsFiles } from "#shared/registry/queries/retained-files.ts";
 import { diskLabelOf, RESTORE_RETAINED_TASK, type RestoreRetainedParams } from "./retained-file-plans.ts";
@@ -93,7 +93,7 @@ function withRetainedFiles(state: State, instance: Instance, text: string): Loss
 function unbackedVolumeLosses(state: State, before: Instance, after: Instance): Loss[] {
   const isMoved = assignedHostOf(after) !== assignedHostOf(before);
   // Any other reinstall is reported as a loss already.
-  if (!isMoved && !(after.installed > before.installed && hasOnlyVolumes(before))) return [];
+  if (!isMoved && !(after.installed > before.installed && keepsDataInVolumes(before))) return [];
   return unbackedVolumesOf(state, before).map((path) =>
     dataLoss(`Instance ${before.name} loses its files in ${path}, a VOLUME of its image that is on no disk.`),
   );
@@ -195,7 +195,7 @@ function reinstallLoss(state: State, before: Instance, after: Instance, backup: 
     return diskRemoval(
       dataLoss(`Instance ${name} gets empty disks, and loses ${contentOf(disks)} on ${host}.`),
     );
-  if (hasOnlyVolumes(before))
+  if (keepsDataInVolumes(before))
     return uptimeLoss(
       `Instance ${name} is down while it restarts from its image. Only its volumes are kept.`,
     );

@@ -8,6 +8,9 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { InstanceView } from "./status-views.ts";
 import { describeHold, holdOf, type Hold } from "#shared/registry/queries/held-workloads.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
+import { mountsNamedVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { labelOf, lackingOn, volumeSetOfInstance, type VolumeSet } from "#shared/registry/queries/volumes.ts";
 
 /** Ganeti's auto-repair tags (harep(1)), which allow or block restarting an instance on another host. */
 const AUTOREPAIR_TAG_PREFIX = "ganeti:watcher:autorepair:";
@@ -30,7 +33,7 @@ export interface HostsView {
 
 /**
  * Returns whether the leader must release an instance from its host or place it on a new one; null if neither is needed
- * or would help. An instance whose disks are on a lost host waits for it. If its new host is lost before the disks
+ * or would help. An instance whose disks are on a lost host waits for it, and the users of a volume follow that volume. If its new host is lost before the disks
  * arrive, it returns to their source.
  *
  * An unfenced instance may still run on a lost host, so it is abandoned instead, and its group creates a new one.
@@ -52,7 +55,7 @@ export function nextFailoverStep(
     return isDue && whyNoFailover(view.registry, instance) === null ? "abandon" : null;
   }
   if (deleting) return null;
-  const isBound = isPinned(instance) && made && source === null;
+  const isBound = mountsNamedVolumes(instance) || (isPinned(instance) && made && source === null);
   if (host === null) return released || (!isBound && view.hasLeaseExpired) ? "place" : null;
   if (isBound) return null;
   if (!view.isMember(host)) return "release";
@@ -68,6 +71,8 @@ export function nextFailoverStep(
  */
 export function whyNoFailover(registry: RegistryState, instance: Instance): string | null {
   const host = diskOwnerOf(instance) ?? "";
+  const set = volumeSetOfInstance(registry, instance);
+  if (set !== null) return whyNoTakeover(registry, set);
   if (isPinned(instance)) return `its disks are only on ${nameOf(registry, host)}`;
   if (hasUnreplicatedData(instance) && instance.made) {
     const { replica } = instance;
@@ -77,8 +82,30 @@ export function whyNoFailover(registry: RegistryState, instance: Instance): stri
   }
   if (instance.unfencedAt !== undefined && needsFence(registry, instance))
     return "it must not run twice, and its host has not confirmed that it is fenced";
+  return whyFailoverIsOff(registry, instance);
+}
+
+/** Returns why the host of a set's replicas does not take it over when its owner is lost, or null if it does. */
+export function whyNoTakeover(registry: RegistryState, set: VolumeSet): string | null {
+  const [{ replica: first } = {}] = set.volumes.filter(({ replica }) => replica !== undefined);
+  const lacking = lackingOn(set, first?.host ?? "");
+  if (lacking !== undefined) {
+    const [volume, { replica }] = [`the volume ${labelOf(registry, lacking)}`, lacking];
+    if (replica === undefined) return `${volume} is only on ${nameOf(registry, set.host)}`;
+    const fault = replica.state === "behind" ? "behind" : "apart from the other volumes' replicas";
+    return `the replica of ${volume} on ${nameOf(registry, replica.host)} is ${fault}`;
+  }
+  for (const user of set.users) {
+    const reason = runOwnerOf(user) === undefined ? whyFailoverIsOff(registry, user) : null;
+    if (reason !== null)
+      return set.users.length === 1 ? reason : `${user.name} does not fail over: ${reason}`;
+  }
+  return null;
+}
+
+function whyFailoverIsOff(registry: RegistryState, instance: Instance): string | null {
   if (!instance.autoBalance) return "its auto_balance is off";
-  const group = groupOf(registry, registry.members.get(host) ?? {});
+  const group = groupOf(registry, registry.members.get(diskOwnerOf(instance) ?? "") ?? {});
   const tagged = [
     ["it", instance.tags],
     [`host group ${group?.name}`, group?.tags],

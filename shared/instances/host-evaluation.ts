@@ -25,6 +25,8 @@ import {
 import type { HostGroup } from "#shared/registry/records/host-group.ts";
 import { wholeVcpusOf } from "#shared/model/vcpus.ts";
 import { nodeOf } from "#shared/registry/queries/databases.ts";
+import { withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { volumeLoadOf } from "#shared/registry/queries/volumes.ts";
 
 // Decides whether one host can take one instance.
 
@@ -33,7 +35,7 @@ export type AllocationRequest = Pick<
   Instance,
   "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
 > &
-  Pick<Instance, "hvparams" | "env" | "host_network" | "uses" | "cpuModel"> & {
+  Pick<Instance, "hvparams" | "env" | "host_network" | "uses" | "cpuModel" | "mounts"> & {
     readonly kind: InstanceKind;
     readonly params?: Instance["params"];
     readonly diskTemplate: DiskTemplate;
@@ -63,7 +65,7 @@ interface Options {
 }
 
 /** Each outweighs the later ones together. */
-const PENALTIES = { portInUse: 4, emulated: 2, lastResort: 1 };
+const PENALTIES = { portInUse: 8, emulated: 4, lastResort: 2, takesStandby: 1 };
 
 /** The quantities that an instance policy bounds, with their wording in a refusal. */
 const POLICY_QUANTITIES = [
@@ -85,6 +87,8 @@ export class HostEvaluator {
   readonly #capacity: HostCapacity | null;
   readonly #group: HostGroup | undefined;
   readonly #policy: InstancePolicy;
+  /** The memory that the users of volumes need here if the host that owns most of them is lost. */
+  readonly #standby: number;
   #load: HostUsage;
 
   constructor(view: ClusterView, host: Member) {
@@ -96,7 +100,12 @@ export class HostEvaluator {
     this.#capacity = hostCapacityOf(view, host);
     this.#group = groupOf(view.registry, host);
     this.#policy = policyOf(view.registry, this.#group);
-    this.#load = hostLoad(view.registry, host.peer);
+    const [load, { disk, standby }] = [
+      hostLoad(view.registry, host.peer),
+      volumeLoadOf(view.registry, host.peer),
+    ];
+    this.#load = { ...load, disk: load.disk + disk };
+    this.#standby = Math.max(0, ...standby.values());
   }
 
   /** `known` is the instance's record, if it exists already. */
@@ -122,7 +131,8 @@ export class HostEvaluator {
     const penalty =
       (options.hasPortInUse ? PENALTIES.portInUse : 0) +
       (offered.emulated && guest.hvparams?.["kvm_flag"] !== "disabled" ? PENALTIES.emulated : 0) +
-      (group?.allocPolicy === "last_resort" ? PENALTIES.lastResort : 0);
+      (group?.allocPolicy === "last_resort" ? PENALTIES.lastResort : 0) +
+      (after.memory + this.#standby > capacity.memory ? PENALTIES.takesStandby : 0);
     const fullness = utilization(capacity, contendedLoad(guest, after), policy["vcpu-ratio"]);
     return { host, zone: this.#zone, capacity, penalty, fullness };
   }
@@ -182,7 +192,7 @@ function exhaustedResource(
   policy: InstancePolicy,
 ): string | null {
   if (after.memory > capacity.memory) return "memory";
-  if (after.disk > capacity.disk) return "disk space";
+  if (guest.disks.length > 0 && after.disk > capacity.disk) return "disk space";
   if (guest.vcpus > 0 && after.vcpus > capacity.cores * policy["vcpu-ratio"])
     return "CPUs (lower --vcpus, or raise vcpu-ratio in a manifest's cluster.instance_policy)";
   if (spindlesOf(guest) > 0 && after.spindles > capacity.spindles * policy["spindle-ratio"])
@@ -223,7 +233,9 @@ function policyViolations(
   const where = ranges.length === 1 ? scope : `${scope} (in one of its ${ranges.length} allowed size ranges)`;
   const byRange = ranges.map(({ min, max }) =>
     POLICY_QUANTITIES.flatMap(({ key, label, unit }) => {
-      const value = values[key].find((one) => one < min[key] || one > max[key]);
+      // A volume may be small.
+      const bounded = key === "disk-size" ? withoutVolumes(disks).map(({ size }) => size) : values[key];
+      const value = values[key].find((one) => one > max[key]) ?? bounded.find((one) => one < min[key]);
       if (value === undefined) return [];
       const limit = value < min[key] ? `at least ${min[key]}` : `at most ${max[key]}`;
       return [`${label} must be ${limit}${unit} in ${where}; ${value}${unit} was requested`];

@@ -19,6 +19,8 @@ import {
 import { HostRanking, type Crowding } from "./host-ranking.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { addressesIn, hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
+import { reservedMibOf } from "#shared/registry/queries/instance-volumes.ts";
+import { whyApartFromVolumes } from "#shared/registry/queries/volumes.ts";
 
 export interface PlacementConstraints {
   /** Restricts placement to these hosts. */
@@ -146,13 +148,14 @@ export class Allocator {
     const needsFreePort =
       port !== null && known === undefined && specs.among?.size !== 1 && !isPortShared(registry, port);
     const whyNot = (peer: MemberId): string | null =>
-      needsFreePort && hasPortInUse(peer)
+      whyApartFromVolumes(registry, guest.mounts, peer) ??
+      (needsFreePort && hasPortInUse(peer)
         ? `has another instance on port ${port}`
         : known === undefined ||
             specs.recreatesDisks === true ||
             (specs.evenIfBehind === true && known.replica?.host === peer)
           ? null
-          : missingReplicaReason(known, peer);
+          : missingReplicaReason(known, peer));
     const spreadFrom =
       specs.among?.size === 1 ? [] : [...this.#near, ...siblingHostsOf(registry, guest.uuid)];
     return { ...specs, without: this.#without, spreadFrom, whyNot, hasPortInUse };
@@ -210,7 +213,8 @@ function shapeOf({ registry }: ClusterView, guest: AllocationRequest, known: Ins
   if (DISK_TEMPLATES[guest.diskTemplate].isMirrored) return guest.uuid;
   const fields: Record<Exclude<keyof AllocationRequest, "uuid" | "name">, unknown> = {
     ...pickFields(guest, ["kind", "system", "memory", "vcpus", "spindles", "wanted", "diskTemplate"]),
-    disks: guest.disks.map(({ size }) => size),
+    disks: guest.disks.map(reservedMibOf),
+    mounts: guest.mounts,
     nics: guest.nics.length,
     params: fixedPortOf(guest),
     env: [addressesIn(guest.env).length > 0, hasUnprefixedVariables(guest.env)],

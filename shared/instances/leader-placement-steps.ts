@@ -16,8 +16,16 @@ import { receiveInstance } from "./cross-cluster-moves.ts";
 import { replaceDisks, REPLACE_DISKS_MODES } from "./rebuild-disk-mirror.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import { whyReservedPortOfInstance } from "./reserved-ports.ts";
-import { failedPlan, lockOf, PLAN_MS_MAX, refusedPlan, type InstancePlan } from "./job-steps.ts";
+import {
+  failedPlan,
+  instancePlan,
+  lockOf,
+  PLAN_MS_MAX,
+  refusedPlan,
+  type InstancePlan,
+} from "./job-steps.ts";
 import { createInstance, importInstance, recreateDisks, type NewInstance } from "./operation-plans.ts";
+import { moveVolume } from "./volumes/move-plans.ts";
 
 // Instance orders that need a host. The leader chooses it when the order is due, so that capacity is never allocated
 // twice.
@@ -124,6 +132,15 @@ const KINDS = {
           : awaitDeparture(view, known, from);
       }),
   }),
+  move_volume: kind({
+    body: Type.Object({ volume: Uuid, where: PlacementRequest }),
+    plan: (view, { volume: id }, constraints) => {
+      const volume = view.registry.volumes.get(id);
+      if (volume === undefined) return failedPlan({ kind: "not_found", facts: { what: `the volume ${id}` } });
+      const isThere = constraints.among?.has(volume.host) === true;
+      return isThere ? instancePlan(id, null, []) : moveVolume(view, volume, constraints);
+    },
+  }),
   replace_disks: kind({
     body: Type.Object({ instance: Uuid, where: PlacementRequest, mode: Type.Enum([...REPLACE_DISKS_MODES]) }),
     plan: (view, { instance, mode }, constraints) =>
@@ -154,7 +171,7 @@ export const INSTANCE_ORDERS: Readonly<Record<OrderKindName, TObject>> = Object.
 
 /** Wraps an instance operation in the single job step that an API dialect submits and the leader expands. */
 export function planOnLeader(order: InstanceOrder): Omit<InstancePlan, "host"> {
-  const uuid = "instance" in order ? order.instance : order.wish.uuid;
+  const uuid = "instance" in order ? order.instance : "volume" in order ? order.volume : order.wish.uuid;
   const steps = [{ do: "plan", order, timeout_ms: PLAN_MS_MAX }] as const;
   return { steps, locks: [lockOf(uuid)], log: [] };
 }

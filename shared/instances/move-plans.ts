@@ -14,6 +14,7 @@ import {
   DISK_TASK_TIMEOUT_MS,
   noCapacityFailure,
   hostTaskStep,
+  lockOf,
   settleStep,
   START_MS_MAX,
   instancePlan,
@@ -24,6 +25,8 @@ import { stopTimeoutOf, unrequestedStopTimeoutOf } from "#shared/registry/querie
 import { instanceView } from "./status-views.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
+import { volumesOf } from "#shared/registry/queries/volumes.ts";
+import { moveVolume } from "./volumes/move-plans.ts";
 
 // Plans moves of instances between hosts.
 
@@ -95,6 +98,11 @@ function movePlanner(
   });
   return (instance) => {
     const { uuid, name, replica, made } = instance;
+    // Own volumes without a replica are copied with the instance's other files.
+    const volume = volumesOf(view.registry, instance).find(
+      (one) => one.name !== undefined || one.replica !== undefined,
+    );
+    if (volume !== undefined) return { ...moveVolume(view, volume, constraints), locks: [lockOf(uuid)] };
     // Local disks must be copied, which requires their host to be responsive.
     if (!isSourceReachable && isPinned(instance) && made) {
       const where =

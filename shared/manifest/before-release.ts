@@ -15,7 +15,7 @@ const RELEASE_FIELDS = [
 
 type Release = Readonly<Pick<InstanceSpec, (typeof RELEASE_FIELDS)[number]>>;
 type Workload = Release &
-  Readonly<Pick<InstanceSpec, "memory" | "vcpus" | "nics" | "host" | "group">> & {
+  Readonly<Pick<InstanceSpec, "memory" | "vcpus" | "nics" | "volumes" | "host" | "group">> & {
     readonly timeout_s?: number;
   };
 

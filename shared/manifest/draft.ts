@@ -9,7 +9,7 @@ import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Loss } from "#shared/model/data-loss-warning.ts";
 import { forecastJob } from "#shared/planner/data-loss-forecast.ts";
 import { type PlanningContext } from "#shared/planner/job-planner.ts";
-import { ruleAt, type Command } from "#shared/registry/command-catalog.ts";
+import { ruleAt, tryCommand, type Command } from "#shared/registry/command-catalog.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Stage } from "#shared/registry/records/job.ts";
@@ -17,7 +17,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { cloneState } from "#shared/registry/state-transaction.ts";
 import type { ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
-import { deletingInstances } from "#shared/registry/queries/instances.ts";
+import { deletingInstances, releasingInstances } from "#shared/registry/queries/instances.ts";
 import { busyNodesOf } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { reserveDisk } from "#shared/databases/plans/disk-reservations.ts";
@@ -27,6 +27,10 @@ import type { Deployer } from "#shared/registry/deployers/own-objects.ts";
 import { isOwnPath, requireOwnChange } from "./deployer-manifest.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { ValueCipher } from "#shared/model/workload-values.ts";
+import { HAND_OVER_TASK } from "#shared/instances/volumes/move-plans.ts";
+import { volumeSetsOf } from "#shared/registry/queries/volumes.ts";
+import { syncOwnVolumes } from "#shared/registry/reducers/own-volumes.ts";
+import { reassignSet } from "#shared/registry/reducers/volume-replica.ts";
 
 export interface ApplyOptions {
   /** The user who applies the manifest. */
@@ -169,6 +173,7 @@ export class Draft {
       if (step.do === "fail") return step.error;
       reserveDisk(state, step, this.#plannedDisk);
       if (step.do === "until") this.#finishWork();
+      if (step.do === "hosts" && step.work === HAND_OVER_TASK) this.#handOverVolumes();
       if (step.do !== "commands") continue;
       let { deployer } = this.options;
       for (const command of step.commands) {
@@ -188,10 +193,24 @@ export class Draft {
     return null;
   }
 
+  #handOverVolumes(): void {
+    const { state } = this;
+    const moving = state.volumes.values().filter(({ next }) => next !== null);
+    for (const set of volumeSetsOf(state, [...moving])) {
+      const to = set.volumes[0]?.next ?? set.host;
+      reassignSet(state, set, { to }, { index: state.index, at: this.#planning.at, by: "agent" });
+    }
+  }
+
   /** Stands in for the hosts and the leader, which a waiting job relies on. */
   #finishWork(): void {
     const { instances, groupNodes } = this.state;
-    for (const { uuid } of deletingInstances(this.state)) instances.delete(uuid);
+    for (const { uuid } of deletingInstances(this.state)) {
+      instances.delete(uuid);
+      syncOwnVolumes(this.state, uuid);
+    }
+    for (const { uuid, term } of releasingInstances(this.state))
+      tryCommand(this.state, { type: "instance.released", uuid, term }, this.#planning.at);
     for (const node of busyNodesOf(this.state, this.action)) {
       if (node.work === "delete") groupNodes.delete(node.id);
       else groupNodes.set(node.id, { ...node, work: null });

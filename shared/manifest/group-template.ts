@@ -26,13 +26,15 @@ import {
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
 import { invalid } from "./draft.ts";
-import { describeDisk, describeVolumes, parseDisk, parseVolumes } from "./instance-spec.ts";
+import { describeDisk, parseDisk } from "./instance-spec.ts";
 import { compact, formatSize, mibOf, type Values } from "./section.ts";
 import { findGroup } from "./sections/cluster-and-hosts.ts";
 import { whyInvalidFiles } from "#shared/model/container-mounts.ts";
 import type { Https } from "#shared/model/https.ts";
 import type { UpdateSettings, WhenAllUnhealthy } from "#shared/registry/records/desired-state.ts";
 import type { Health } from "#shared/model/health.ts";
+import { ownVolumesIn, type VolumeUses } from "#shared/model/volume-mounts.ts";
+import { describeVolumes, parseVolumes, requireVolumesExist } from "./volume-spec.ts";
 
 // Converts between a profile, and the fields of a scaling group that describe its instances.
 
@@ -72,7 +74,10 @@ function withoutDefaults<T extends Values>(options: T, memory: unknown, diskCoun
     min_memory: memory,
     spindles: diskCount,
     disk_names: Array.from({ length: diskCount }, () => null),
-    disk_template: diskCount > 0 || isSet(options["volumes"]) ? "file" : "diskless",
+    disk_template:
+      diskCount > 0 || isSet(ownVolumesIn(options["volumes"] as VolumeUses | undefined))
+        ? "file"
+        : "diskless",
     disk_format: "raw",
     container_port: 0,
     host_network: false,
@@ -148,6 +153,7 @@ export function requireSharableFields(view: ClusterView, path: DocumentPath, gro
       "a scaling group replaces a lost instance, so it keeps no disk replicas; use sharedfile to keep the disks",
     );
   if (isSet(group.env_file)) throw invalid([...path, "env_file"], ENV_FILE_IS_LOCAL);
+  requireVolumesExist(view.registry, path, parseVolumes(group.volumes));
   const filesRule = whyInvalidFiles(group.files ?? {}, Object.keys(group.volumes ?? {}));
   if (filesRule !== null) throw invalid([...path, "files"], filesRule);
   if (group.group !== undefined && findGroup(view.registry, group.group) === undefined)

@@ -37,9 +37,9 @@ import { INSTANCE_DISKS_MAX } from "#shared/registry/limits.ts";
 import {
   hasOnlyVolumes,
   volumeDisks,
-  volumeSizesOf,
+  volumeUsesOf,
+  whyNoNamedVolumes,
   withoutVolumes,
-  type VolumeSizes,
 } from "#shared/registry/queries/instance-volumes.ts";
 import { defaultVcpus, vcpusFor } from "#shared/model/vcpus.ts";
 import { whyNoHttps } from "#shared/scaling-groups/balancer-backends.ts";
@@ -48,6 +48,8 @@ import { defineSite } from "./site-spec.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
 import { whyCannotPublish } from "./published-ports.ts";
+import { mountsIn, ownVolumesIn } from "#shared/model/volume-mounts.ts";
+import { defineVolumes, describeVolumes, parseVolumes, requireVolumesExist } from "./volume-spec.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -64,6 +66,7 @@ export type DefinedInstance = Pick<
   | "disks"
   | "diskTemplate"
   | "diskFormat"
+  | "mounts"
   | "params"
   | "health"
   | "https"
@@ -82,27 +85,6 @@ export const describeDisk = ({ name, size }: Omit<Disk, "uuid">): DiskSpec =>
 export const parseDisk = (disk: DiskSpec): Omit<Disk, "uuid"> =>
   typeof disk === "object" ? { name: disk.name, size: mibOf(disk.size) } : { name: null, size: mibOf(disk) };
 
-export const describeVolumes = (sizes: VolumeSizes): Record<string, string> =>
-  Object.fromEntries(Object.entries(sizes).map(([mount, size]) => [mount, formatSize(size)]));
-export const parseVolumes = (volumes: InstanceSpec["volumes"] = {}): VolumeSizes =>
-  Object.fromEntries(Object.entries(volumes).map(([mount, size]) => [mount, mibOf(size)]));
-
-/** Returns the volumes that a description lists and, unless it `prunes`, the former ones that it omits. */
-export function defineVolumes(
-  { path, prunes = false }: Pick<Context, "path" | "prunes">,
-  volumes: InstanceSpec["volumes"],
-  before: VolumeSizes,
-): VolumeSizes {
-  const listed = parseVolumes(volumes);
-  for (const [mount, size] of Object.entries(before))
-    if ((listed[mount] ?? size) < size)
-      throw invalid(
-        [...path, "volumes", mount],
-        `must be at least ${formatSize(size)}, since a volume only grows`,
-      );
-  return prunes ? listed : { ...before, ...listed };
-}
-
 export function describeInstance(
   { registry }: { readonly registry: Pick<RegistryState, "networks"> },
   instance: DefinedInstance,
@@ -115,7 +97,7 @@ export function describeInstance(
     vcpus,
     spindles,
     disks: withoutVolumes(disks).map(describeDisk),
-    volumes: describeVolumes(volumeSizesOf(disks)),
+    volumes: describeVolumes(volumeUsesOf(instance)),
     disk_template: instance.diskTemplate,
     disk_format: instance.diskFormat ?? null,
     nics: nics.map(({ uuid: _uuid, network, ...nic }) =>
@@ -141,7 +123,7 @@ export function instanceDefaults(
   kind: Instance["kind"],
 ) {
   const { std } = policyOf(registry);
-  const disk_template = disks.length > 0 || isSet(volumes) ? "file" : "diskless";
+  const disk_template = disks.length > 0 || isSet(ownVolumesIn(parseVolumes(volumes))) ? "file" : "diskless";
   return {
     vcpus: vcpusFor(kind, defaultVcpus({ standard: std["cpu-count"] })),
     spindles: std["spindle-use"],
@@ -175,7 +157,8 @@ export function defineInstance(
   const { system: image, kind } = isSameImage ? existing : pinImage(view, spec.image);
   const { std } = policyOf(view.registry);
   const max = mibOf(spec.memory ?? std["memory-size"]);
-  const volumes = defineVolumes(context, spec.volumes, volumeSizesOf(existing?.disks ?? []));
+  const volumes = defineVolumes(context, spec.volumes, existing === undefined ? {} : volumeUsesOf(existing));
+  requireVolumesExist(view.registry, path, volumes);
   const disks = [
     ...defineDisks(context, spec.disks ?? [], existing),
     ...volumeDisks(volumes, newUuid, existing?.disks),
@@ -190,6 +173,8 @@ export function defineInstance(
       ? `${diskTemplate} is supported only for virtual machines`
       : validateDiskOptions({ kind, diskTemplate, ...format });
   if (diskRule !== null) throw invalid([...path, "disk_template"], diskRule);
+  const mountRule = whyNoNamedVolumes({ disks, diskTemplate, ...mountsIn(volumes) });
+  if (mountRule !== null) throw invalid([...path, "volumes"], mountRule);
   const stored = existing === undefined ? {} : pickFields(describeInstance(view, existing), MASKED_FIELDS);
   const clear = decryptValues(stored, cipher);
   const { params = {}, ...secrets } = unmask(
@@ -226,6 +211,7 @@ export function defineInstance(
     disks,
     diskTemplate,
     ...format,
+    ...mountsIn(volumes),
     nics: defineNics(context, spec.nics ?? [{}], existing?.nics ?? []),
     ...encryptValues({ params, ...options }, cipher, stored),
     ...serving,

@@ -44,6 +44,8 @@ import { withCreationBatches } from "#shared/planner/creation-batches.ts";
 import { healthWaitStages } from "#shared/instances/health-wait.ts";
 import { formatStagedChanges, stagedChanges } from "#shared/registry/queries/staged-changes.ts";
 import { deployerManifest, requireOwnImages } from "./deployer-manifest.ts";
+import { volumesSection } from "./sections/volumes.ts";
+import { volumeNotes } from "./volume-notes.ts";
 
 // Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
 
@@ -61,6 +63,7 @@ const SECTIONS: readonly Section[] = [
   imagesSection,
   { ...databasesSection, apply: applyDatabasesAndSharding },
   shardingSection,
+  volumesSection,
   instancesSection,
   { ...scalingGroupsSection, apply: applyWorkloads },
   tasksSection,
@@ -97,6 +100,7 @@ export function* planManifest(
   requireBalancers(draft, manifest);
   if (deployer) requireOwnImages(draft.before.registry, draft.state, deployer);
   noteDefaultMemory(draft, manifest);
+  draft.notes.push(...volumeNotes(draft));
   draft.notes.push(...(deployer ? retentionNotes(draft) : clusterNotes(draft, manifest)));
   if (draft.locks.size <= LOCKS_MAX) return draft;
   const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;

@@ -8,6 +8,8 @@ import { metadataOf } from "#shared/registry/level-6/instance-metadata.ts";
 import { creationOrder, defineInstance } from "./instance-spec.ts";
 import { compact } from "./section.ts";
 import { NO_CIPHER } from "#shared/model/workload-values.ts";
+import { mountsIn } from "#shared/model/volume-mounts.ts";
+import { parseVolumes } from "./volume-spec.ts";
 
 const OWNER_CHARS_MAX = 200;
 
@@ -19,13 +21,14 @@ export interface OneOffContext {
 
 /**
  * Describes a stopped one-off instance of a workload, and where it may be placed. The workload's own instances keep
- * their disks and volumes, their fixed port and their addresses. Its values stay as they are. Throws `bad_request`.
+ * their disks and own volumes, their fixed port and their addresses. Its values stay as they are. Throws `bad_request`.
  */
 export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, owner: RunOwner) {
   const { port: _port, ...params } = workload.params ?? {};
   const spec: InstanceSpec = {
     ...pickFields(workload, [...TASK_TEMPLATE_FIELDS, "hvparams", "host"]),
     params,
+    volumes: mountsIn(parseVolumes(workload.volumes)).mounts ?? {},
     nics: (workload.nics ?? []).map(({ mac: _mac, ip: _ip, ...nic }) => nic),
     auto_balance: false,
     state: "down",

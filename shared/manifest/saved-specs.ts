@@ -25,9 +25,12 @@ const SETTINGS_FIELDS = fieldsWith("exported", "files");
 /** A `backup_interval_h` of 0 differs from none. */
 const isStated = (value: unknown): boolean => isSet(value) || value === 0;
 
+/** A copy of an instance must not write to the named volumes of the original. */
+const withoutMounts = ({ mounts: _mounts, ...instance }: Instance): Instance => instance;
+
 /** Describes an instance for a file or a report. Its NICs name their networks by UUID. */
 function savedSpecOf(instance: Instance): InstanceSpec & SavedSettings {
-  const described = describeInstance({ registry: { networks: new Map() } }, instance);
+  const described = describeInstance({ registry: { networks: new Map() } }, withoutMounts(instance));
   return Object.fromEntries(Object.entries(described).filter(([, value]) => value !== null));
 }
 
@@ -95,7 +98,7 @@ export function specOfExport(found: InstanceExport): InstanceSpec {
 
 /** Describes an instance for the unencrypted manifest of its backup. Of its parameters, only the firmware is included. */
 export function specForBackup(registry: State, instance: Instance): Record<string, unknown> {
-  const described = describeInstance({ registry }, instance);
+  const described = describeInstance({ registry }, withoutMounts(instance));
   const open = [...REPORTED_FIELDS, ...SETTINGS_FIELDS].filter(
     (field) => !SECRET_FIELDS.some((secret) => secret === field),
   );

@@ -47,6 +47,8 @@ import { storedHealthOf, type HealthMap } from "#shared/model/health.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
 import { whyCannotPublish } from "./published-ports.ts";
+import { ownVolumesIn } from "#shared/model/volume-mounts.ts";
+import { parseVolumes } from "./volume-spec.ts";
 
 // Converts between a scaling group with its profile and policies, and its description as a scaling group.
 
@@ -173,7 +175,7 @@ function defineInClearText(
   });
   const { backup_interval_h: hours, ...others } = spec;
   // For a group that Senlin's actions manage, any other profile would replace the instances.
-  const hasDisks = reconciles && (isSet(spec.disks) || isSet(spec.volumes));
+  const hasDisks = reconciles && (isSet(spec.disks) || isSet(ownVolumesIn(parseVolumes(spec.volumes))));
   const template = profileSpecOf({
     ...others,
     ...compact({ backup_interval_h: storedBackupInterval(hours, hasDisks) }),

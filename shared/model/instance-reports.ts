@@ -4,6 +4,7 @@ import { CONTAINER_PORTS_MAX } from "./container-network.ts";
 import { BalancerReport } from "./balancer-report.ts";
 import { START_S_MAX } from "./health.ts";
 import { StartDefaultNames } from "./start-defaults.ts";
+import { HostVolumes } from "./volume-reports.ts";
 
 // Gossiped reports of each host's instances and capabilities, written only by that host. Sizes are in MiB.
 
@@ -244,6 +245,8 @@ export const HostInstances = Type.Object({
   balancing: Type.Optional(BalancerReport),
   /** The images of instances that a rollout is about to bring here; see `GroupNode.preparesOn`. */
   incomingImages: Type.Optional(Type.Array(PreparedImage, { maxItems: INCOMING_IMAGES_MAX })),
+  /** Absent unless the host runs containers. */
+  containerVolumes: Type.Optional(HostVolumes),
   exports: Type.Optional(Type.Array(InstanceExport, { maxItems: EXPORTS_PER_HOST_MAX })),
   instances: Type.Array(InstanceReport, { maxItems: INSTANCES_PER_HOST_MAX }),
 });

@@ -30,6 +30,7 @@ import type { IsOverridden } from "./setting-losses.ts";
 import { taskRemovalLosses } from "./task-removal-losses.ts";
 import { expandJob, type PlanningContext } from "./job-planner.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
+import { volumeLosses } from "#shared/instances/volumes/volume-losses.ts";
 
 // Forecasts a request's data loss by dry-running the real plan and reducers, and comparing the state before and after.
 // So all API dialects agree, whichever commands they use.
@@ -138,7 +139,10 @@ function* simulateCommands(
 ): Steps<Forecast> {
   const { registry } = clusterView;
   const stopping = groupsStoppingFirst(registry, all);
-  const removals = all.flatMap((command) => taskRemovalLosses(registry, command));
+  const removals = all.flatMap((command) => [
+    ...taskRemovalLosses(registry, command),
+    ...volumeLosses(registry, command),
+  ]);
   const transaction = beginTransaction(registry);
   let refusal: Refusal | null = null;
   let after;

@@ -5,7 +5,7 @@ import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { rehashRecords } from "./state-hash.ts";
 import { LOG_TIME_JUMP_MS_MAX } from "./limits.ts";
 import { instancesByName, isPinned } from "#shared/registry/queries/instances.ts";
-import type { Replica } from "#shared/registry/records/instance.ts";
+import type { Replica } from "#shared/registry/records/replica.ts";
 import { ownsMemberSlot, membersByUid } from "#shared/registry/queries/members.ts";
 import { tokensById } from "#shared/registry/queries/join-tokens.ts";
 import {
@@ -27,6 +27,8 @@ import { usesData } from "#shared/registry/queries/awaited-data.ts";
 import { recoverTasks } from "#shared/registry/reducers/task.ts";
 import { forgetOriginalHosts } from "./forget-original-hosts.ts";
 import { atSupportedLevel } from "./raise-copy.ts";
+import { storeVolume } from "./reducers/own-volumes.ts";
+import { markedBehind } from "./reducers/replica-states.ts";
 
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;
@@ -87,6 +89,7 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
     ...resetPrimaries(state),
     ...recoverTasks(state, { index: state.index, at: state.at, by: "agent" }),
     ...unassignInstances(state),
+    ...distrustVolumeReplicas(state),
     ...markUsersOfData(state),
   ];
   updateRecordVersions(state, touched);
@@ -216,11 +219,18 @@ function unassignInstances(state: RegistryState): Touched[] {
   }
   const mirrored = instancesByName(state).filter((one) => one.replica !== undefined);
   for (const existing of mirrored) {
-    const replica = { ...(existing.replica as Replica), state: "behind", epoch: state.index } as const;
+    const replica = markedBehind(existing.replica as Replica, state);
     state.instances.set(existing.uuid, { ...existing, replica, next: existing.former });
   }
   const uuids = new Set([...held, ...mirrored].map(({ uuid }) => uuid));
   return [...uuids].map((uuid) => recordSet("instances", uuid));
+}
+
+/** A volume's owner may have written alone since the copy. */
+function distrustVolumeReplicas(state: RegistryState): Touched[] {
+  return [...state.volumes.values()].flatMap(({ replica, ...volume }) =>
+    storeVolume(state, { ...volume, next: null, ...(replica && { replica: markedBehind(replica, state) }) }),
+  );
 }
 
 /** An instance that an earlier recovery has marked may be stopped for its restore, so it keeps that mark. */

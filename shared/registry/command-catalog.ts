@@ -51,6 +51,8 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import { rehearsalRules } from "#shared/registry/reducers/rehearsal.ts";
 import { frozenRules } from "#shared/registry/frozen/frozen-rules.ts";
 import { SUPPORTED_LEVEL } from "./rules-level.ts";
+import { volumeRules } from "./reducers/volume.ts";
+import { volumeReplicaRules } from "./reducers/volume-replica.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -82,6 +84,8 @@ export const RULES = {
   ...instanceFencingRules,
   ...instanceMigrationRules,
   ...instanceReplicaRules,
+  ...volumeRules,
+  ...volumeReplicaRules,
   ...profileRules,
   ...scalingGroupActionRules,
   ...groupNodeRules,

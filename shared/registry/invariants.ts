@@ -3,6 +3,7 @@ import { ownsMemberSlot } from "#shared/registry/queries/members.ts";
 import { rackIds } from "#shared/registry/queries/racks.ts";
 import type { RegistryState } from "./state.ts";
 import { COLLECTIONS, recordsOf, type Collection } from "./tables.ts";
+import { usersOf } from "./queries/volumes.ts";
 
 /** Lists violated registry invariants. Runs on snapshot load, so a corrupt one is rejected, not propagated. */
 export function invariantViolations(state: Readonly<RegistryState>): readonly string[] {
@@ -20,6 +21,7 @@ export function* invariantViolationsInSteps(state: Readonly<RegistryState>): Ste
   checkPrimaries(state, out);
   yield;
   checkInstances(state, out);
+  checkVolumes(state, out);
   yield;
   checkScalingGroups(state, out);
   yield;
@@ -160,5 +162,16 @@ function checkInstances({ instances, index }: Readonly<RegistryState>, out: stri
     if (source !== null && source === host)
       out.push(`the disks of ${name} are on their way to where they are`);
     if (term > index) out.push(`the host of ${name} has the term ${term} of a later entry`);
+  }
+}
+
+function checkVolumes(state: Readonly<RegistryState>, out: string[]): void {
+  for (const volume of state.volumes.values()) {
+    const { id, name, of, host, replica } = volume;
+    if ((name === undefined) === (of === undefined))
+      out.push(`the volume ${id} needs either a name or an instance`);
+    if (replica?.host === host) out.push(`both copies of the volume ${id} are on one host`);
+    for (const user of usersOf(state, volume))
+      if (user.host !== host) out.push(`${user.name} is apart from the volume ${id}`);
   }
 }

@@ -48,6 +48,8 @@ export const CERTIFICATE_CHARS_MAX = 64 * 1024;
 /** Upper bound for the cluster's minimum password length, in characters. */
 export const PASSWORD_MIN_LENGTH_MAX = 256;
 export const DNS_SUFFIXES_MAX = 16;
+/** Named volumes. Instances' own ones count as their disks. */
+export const VOLUMES_MAX = 1024;
 export const INSTANCES_MAX = 16_384;
 export const INSTANCE_NAME_CHARS_MAX = 253;
 export const INSTANCE_DISKS_MAX = 16;

@@ -31,6 +31,7 @@ import { RemovedImageVersion, ImageVersion } from "#shared/registry/records/imag
 import { Secret } from "#shared/registry/records/secret.ts";
 import { AcmeAccount, SiteCertificate } from "#shared/registry/records/site-certificate.ts";
 import { Run, Task } from "#shared/registry/records/task.ts";
+import { Volume } from "./records/volume.ts";
 
 interface Table {
   /** Schema of a registry table's records, in memory and in snapshots. */
@@ -151,6 +152,7 @@ const TABLES = {
     counter: { name: "nextRunId", field: "id" },
     unique: [],
   },
+  volumes: { record: Volume, key: "id", unique: [] },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

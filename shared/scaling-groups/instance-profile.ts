@@ -18,6 +18,8 @@ import { isRecord } from "#shared/lib/json.ts";
 import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { maskedFiles } from "#shared/model/container-mounts.ts";
 import { mapProfileValues } from "#shared/model/workload-values.ts";
+import { mountsIn, ownVolumesIn } from "#shared/model/volume-mounts.ts";
+import { whyNoNamedVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 // The properties of a `muster.instance` profile besides its image, sizes, parameters and variables.
 
@@ -96,7 +98,8 @@ export function withProfileOptions(
 ): NodeTemplate | FieldProblem {
   const { kind, disks, memory } = basic;
   const { min_memory: min = memory.max, disk_format, volumes = {} } = options;
-  const diskCount = disks.length + Object.keys(volumes).length;
+  const allDisks = [...disks, ...Object.values(ownVolumesIn(volumes))];
+  const diskCount = allDisks.length;
   const { disk_template = diskCount > 0 ? "file" : "diskless" } = options;
   if (diskCount > INSTANCE_DISKS_MAX)
     return { field: "volumes", rule: `must be at most ${INSTANCE_DISKS_MAX} together with the disks` };
@@ -110,11 +113,13 @@ export function withProfileOptions(
           ...(disk_format && { diskFormat: disk_format }),
         });
   if (diskRule !== null) return { field: "disk_template", rule: diskRule };
-  const [problem] = invalidFields(
-    registry,
-    { ...basic, disks: [...disks, ...Object.values(volumes)] },
-    options,
-  );
+  const mountRule = whyNoNamedVolumes({
+    disks: disks.map(() => ({})),
+    diskTemplate: disk_template,
+    ...mountsIn(volumes),
+  });
+  if (mountRule !== null) return { field: "volumes", rule: mountRule };
+  const [problem] = invalidFields(registry, { ...basic, disks: allDisks }, options);
   if (problem !== undefined) return problem;
   const hvparams = options.hvparams && parseHvparams(kind, options.hvparams);
   if (typeof hvparams === "string") return { field: "hvparams", rule: hvparams };

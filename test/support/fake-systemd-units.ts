@@ -19,6 +19,7 @@ export class FakeSystemdUnits implements Disposable {
 
   readonly carryOut = async (order: PrivilegedRequest): Promise<PrivilegedResponse> => {
     if (order.do === "network") throw new Error("there is no network");
+    if (order.do === "container-volume") throw new Error("there are no volumes");
     if (order.do === "maps") return { output: "" };
     if (order.do === "lvm" || order.do === "volume" || order.do === "tap" || order.do === "service")
       throw new Error(`no unit does that: ${order.do}`);

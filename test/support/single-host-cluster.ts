@@ -25,6 +25,7 @@ import { FakeStreams } from "#test/support/fakes/fake-streams.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { TEST_CIPHER } from "#test/support/fakes/plaintext-logins.ts";
+import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 
 export const SELF = "12D3KooWLocal";
 export const LONG = { timeout: 30_000, interval: 20 };
@@ -97,7 +98,10 @@ export class SingleHostCluster implements AsyncDisposable {
       shared: null,
       secretPath,
     };
-    this.instances = await InstanceManager.open({ ...deps, cipher: TEST_CIPHER }, options);
+    this.instances = await InstanceManager.open(
+      { ...deps, membership: new FakeMembership(SELF), cipher: TEST_CIPHER },
+      options,
+    );
     await this.instances.start();
     this.#tasks = new HostTasks(deps, { self: SELF, handlers: this.instances.taskHandlers });
     this.#tasks.start();

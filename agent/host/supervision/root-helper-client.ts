@@ -60,10 +60,13 @@ export function privilegedClient(socket: string): Privileged {
  */
 function queueOf(
   request: PrivilegedRequest,
-): "signals" | "starts" | "storage" | "instances" | "network" | "others" {
+): "signals" | "starts" | "storage" | "instances" | "network" | "volumes" | "others" {
   if (request.do === "signal" || request.do === "service") return "signals";
   if (request.do === "start" || request.do === "tap" || request.do === "fence") return "starts";
   if (request.do === "lvm" || request.do === "volume" || request.do === "weigh") return "storage";
+  // Measuring and growing wait for as long as a volume's writes do.
+  if (request.do === "container-volume")
+    return request.to === "start" || request.to === "stop" ? "volumes" : "storage";
   if (request.do === "network") return "network";
   if (request.do === "maps") return "others";
   return request.unit.startsWith("instance-") ? "instances" : "others";

@@ -1,27 +1,17 @@
-import { spawn } from "node:child_process";
 import { createCipheriv, randomBytes } from "node:crypto";
-import { once } from "node:events";
 // oxlint-disable-next-line no-restricted-imports -- the copy is in a private directory
 import { constants, copyFile, open, type FileHandle } from "node:fs/promises";
-import { createInterface } from "node:readline";
 
-import { childEnvironment } from "#agent/lib/child-environment.ts";
 import { pathOf, WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
+import { dataBlocks } from "#agent/instances/storage/data-blocks.ts";
+import { blockBatches } from "#shared/instances/block-ranges.ts";
 
 const BLOCK_BYTES = 2 ** 20;
 const ZEROS = Buffer.alloc(BLOCK_BYTES);
 /** Leaves half of Node's thread pool to the rest of the agent. */
 const CONCURRENT_READS = 2;
 const NONCE = Buffer.alloc(12);
-
-/** Prints the first and last block of each run of data in its input. Node has no `SEEK_DATA` (3) and `SEEK_HOLE` (4). */
-const PRINT_DATA_BLOCKS = String.raw`
-  for (my $at = 0; $at = sysseek(STDIN, $at, 3); $at = ($last + 1) * ${BLOCK_BYTES}) {
-    $last = int(((sysseek(STDIN, $at, 4) // exit 1) - 1) / ${BLOCK_BYTES});
-    print int($at / ${BLOCK_BYTES}), " $last\n";
-  }
-  exit !$!{ENXIO}`;
 
 /** A copy of a sparse disk file that is being written. `update` brings it up to date, and writes only what has changed. */
 export class DiskCopy implements AsyncDisposable {
@@ -88,7 +78,8 @@ export class DiskCopy implements AsyncDisposable {
     signal: AbortSignal,
     visit: (index: number, data: Buffer, fingerprint: string | undefined) => Promise<void>,
   ): Promise<void> {
-    const indexes = new Set([...(await this.#dataBlocks(signal)), ...more]).values();
+    const [written = []] = blockBatches(await dataBlocks(this.#source.fd, BLOCK_BYTES, signal), Infinity);
+    const indexes = new Set([...written, ...more]).values();
     const readAll = async (): Promise<void> => {
       const buffer = Buffer.allocUnsafe(BLOCK_BYTES);
       for (const index of indexes) {
@@ -108,21 +99,5 @@ export class DiskCopy implements AsyncDisposable {
     const cipher = createCipheriv("aes-128-gcm", this.#key, NONCE).setAAD(data);
     cipher.final();
     return cipher.getAuthTag().toString("latin1");
-  }
-
-  async #dataBlocks(signal: AbortSignal): Promise<number[]> {
-    const child = spawn("perl", ["-e", PRINT_DATA_BLOCKS], {
-      stdio: [this.#source.fd, "pipe", "ignore"],
-      env: childEnvironment("tool"),
-      signal,
-    });
-    const indexes: number[] = [];
-    createInterface(child.stdout as NodeJS.ReadableStream).on("line", (line) => {
-      const [first = 0, last = 0] = line.split(" ").map(Number);
-      for (let index = first; index <= last; index += 1) indexes.push(index);
-    });
-    const [code] = (await once(child, "close")) as [number | null];
-    if (code !== 0) throw new Error("perl cannot determine which parts of a disk are in use");
-    return indexes;
   }
 }

@@ -1,7 +1,7 @@
 import type { Duplex } from "node:stream";
 
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import type { Container, ContainerNetwork } from "#agent/ports/privileged.ts";
+import type { Container, VolumeMount, ContainerNetwork } from "#agent/ports/privileged.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
 import type { DiskForm, FurtherPorts, InstanceKind, InstanceReport } from "#shared/model/instance-reports.ts";
@@ -102,11 +102,21 @@ export type Provide = (instance: Instance, signal: AbortSignal) => Promise<Provi
 export interface LaunchSpec extends DesiredInstance, InstancePaths, Partial<Omit<Provisions, "params">> {
   /** The program to launch. Defaults to the one configured for the instance's image. */
   readonly program?: Program;
+  /** A container's volumes that are served as devices. Those of its own are among its `disks` too. */
+  readonly volumeMounts?: readonly VolumeMount[];
   /**
    * Lease expiry in milliseconds since boot. The instance must not start later, however long the start is delayed. Null
    * if it needs no lease.
    */
   readonly untilMs: number | null;
+}
+
+/** Whether a container gets one of its disks as a volume's device, and so not as a file. */
+export function isOnDevice(
+  { mount }: InstancePaths["disks"][number],
+  { volumeMounts = [] }: LaunchSpec,
+): boolean {
+  return volumeMounts.some(({ path }) => path === mount);
 }
 
 /** An instance's ports on its host, and a container's own address. */

@@ -47,6 +47,7 @@ import { defaultsOfUnit, missingDefaultsOf } from "./missing-defaults.ts";
 import { findOverMemoryLimit } from "./process-stats.ts";
 import { ProgramChecks } from "./program-checks.ts";
 import { pauseUnit, type PauseOptions, type WritePause } from "./write-pause.ts";
+import { isOnDevice } from "./driver-interface.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -167,7 +168,8 @@ export class IsolatedDriver implements Runner {
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
     const { container, assigned } = await attachContainer(launch, await ports.assign(launch));
     const { port } = assigned;
-    const [files, volumes] = launch.form === "volume" ? [[], disks] : [disks, []];
+    const [files, volumes] =
+      launch.form === "volume" ? [[], disks] : [disks.filter((disk) => !isOnDevice(disk, launch)), []];
     const directories = [{ path: own, names: [basename(home), ...files.map(({ path }) => basename(path))] }];
     const isLocal = isUnder(own, local);
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder: directory });

@@ -2,9 +2,11 @@ import { hash } from "node:crypto";
 import type { FileHandle } from "node:fs/promises";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { allocatedBlocks } from "#agent/instances/drivers/qemu/disk-extents.ts";
+import { dataBlocks } from "#agent/instances/storage/data-blocks.ts";
 import type { ByteContent } from "#agent/ports/mesh-transport.ts";
 import { BLOCK_BYTES, type BlockRange } from "#shared/instances/block-ranges.ts";
+
+const MAP_TIMEOUT_MS = 100_000;
 
 /** Block-level access to a disk file. QEMU may be using it concurrently, and may have replaced it with anything. */
 export class DiskFile implements AsyncDisposable {
@@ -16,7 +18,7 @@ export class DiskFile implements AsyncDisposable {
     this.blocks = blocks;
   }
 
-  /** Opens a VM's disk file for block-level access. The disk's size is in MiB. */
+  /** Opens a disk file for block-level access. The disk's size is in MiB. */
   static async open(
     disk: { readonly path: string; readonly size: number },
     mode: "read" | "write",
@@ -25,8 +27,8 @@ export class DiskFile implements AsyncDisposable {
     return new DiskFile(file, (disk.size * 2 ** 20) / BLOCK_BYTES);
   }
 
-  async written(): Promise<BlockRange[]> {
-    return this.blocks === 0 ? [] : allocatedBlocks(this.#file.fd);
+  written(): Promise<BlockRange[]> {
+    return dataBlocks(this.#file.fd, BLOCK_BYTES, AbortSignal.timeout(MAP_TIMEOUT_MS));
   }
 
   /** Yields blocks through one buffer, so each is valid only until the next. */

@@ -15,8 +15,9 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
-import type { Instance, Replica } from "#shared/registry/records/instance.ts";
-import { catchUp, type Progress } from "./resync.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Replica } from "#shared/registry/records/replica.ts";
+import { catchUp, sessionWith, type Progress } from "./resync.ts";
 import { DiskFile } from "./disk-file.ts";
 import { claimDisks, readHistory } from "./writer-history.ts";
 import { probeNbdServer } from "./nbd-probe.ts";
@@ -275,11 +276,8 @@ export class ReplicationPrimary implements AsyncDisposable {
     }
     await catchUp({
       disks: storage.pathsOf(instance).disks,
-      opened,
+      ...sessionWith(transport, { host, uuid, opened }, options),
       mirror,
-      request: (rpc, body) =>
-        rpc.call(transport, host, { ...body, uuid, session: opened.session } as never, options),
-      offer: (source) => transport.streams.offer(host, source),
       progress,
     });
     signal.throwIfAborted();

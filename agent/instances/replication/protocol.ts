@@ -5,7 +5,7 @@ import { defineRpc, StreamTicket } from "#agent/lib/rpc.ts";
 import { BlockRange, BLOCK_RANGES_MAX } from "#shared/instances/block-ranges.ts";
 import { DiskWriters } from "#shared/instances/disk-writer-history.ts";
 
-// Requests that an instance's host sends to the host of its disk replica, in this order.
+// Requests that the host of a VM or a volume sends to the host of its replica, in this order.
 
 export const BATCH_BLOCKS_MAX = 64;
 

@@ -2,12 +2,13 @@ import type { Static } from "typebox";
 
 import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import type { DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
-import type { Rpc } from "#agent/lib/rpc.ts";
-import type { ByteSource, StreamOffer } from "#agent/ports/mesh-transport.ts";
+import type { CallOptions, Rpc } from "#agent/lib/rpc.ts";
+import type { ByteSource, FileTransport, StreamOffer } from "#agent/ports/mesh-transport.ts";
 import { blockBatches, countBlocks, mergeRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
 import { DiskFile } from "./disk-file.ts";
 import * as level6 from "./level-6/base64-blocks.ts";
 import { BATCH_BLOCKS_MAX, COMPARE, FINISH, WRITE, type OpenResponse, type Session } from "./protocol.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
 
 // Resyncs a disk replica. A running guest already writes to both copies, so a block that matched once stays equal. A
 // copied block may overwrite a newer guest write, so it is compared again. Blocks that keep differing are copied with
@@ -24,7 +25,7 @@ export interface Progress {
   sent: number;
 }
 
-type Guest = Pick<DiskMirror, "changesOf" | "drain" | "whilePaused">;
+export type Guest = Pick<DiskMirror, "changesOf" | "drain" | "whilePaused">;
 
 interface ResyncContext {
   readonly disks: InstancePaths["disks"];
@@ -45,6 +46,20 @@ interface SuspectBlocks {
   readonly uuid: string;
   readonly file: DiskFile;
   readonly ranges: readonly BlockRange[];
+}
+
+/** Returns the part of a resync's context that talks to the replica's host. */
+export function sessionWith(
+  transport: Omit<FileTransport, "onRequest">,
+  { host, uuid, opened }: { readonly host: MemberId; readonly uuid: string } & Pick<ResyncContext, "opened">,
+  options: CallOptions,
+): Pick<ResyncContext, "opened" | "request" | "offer"> {
+  return {
+    opened,
+    request: (rpc, body) =>
+      rpc.call(transport, host, { ...body, uuid, session: opened.session } as never, options),
+    offer: (source) => transport.streams.offer(host, source),
+  };
 }
 
 /** Resolves once the replica matches these disks and both are synced to storage. */

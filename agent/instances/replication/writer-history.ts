@@ -17,7 +17,7 @@ const FORMAT = 1;
 
 /** Records which hosts have written a guest's disks. Stored next to the disks if several hosts may run it. */
 const WriterHistory = Type.Object({
-  /** The instance's UUID. Exports include the writer history, so a history with another UUID is ignored. */
+  /** The UUID of the instance or volume. Exports include the writer history, so a history with another UUID is ignored. */
   uuid: Type.String(),
   writers: DiskWriters,
   /** Set until a disk replica's first full sync: the replica's `madeAt`, or 0 if its disks were lost. */
@@ -59,17 +59,21 @@ export function writeHistory(directory: string, history: WriterHistory): Promise
   return writeFileAtomic(join(directory, FILE), `${JSON.stringify({ format: FORMAT, ...history })}\n`, 0o600);
 }
 
+export function removeHistory(directory: string): Promise<void> {
+  return WorkloadPath.entry(join(directory, FILE)).remove();
+}
+
 /** Records the instance's host as the disks' writer. Rejects if a writer is newer than the local registry. */
 export async function claimDisks(
   directory: string,
-  { uuid, term, host }: Instance,
+  { uuid, term, host }: Pick<Instance, "uuid" | "term" | "host">,
   state: Readonly<RegistryState>,
 ): Promise<DiskWriters> {
   const { writers: before = [] } = (await readHistory(directory, uuid)) ?? {};
   const later = laterWriter(before, state.index);
   if (later !== undefined)
     throw new Error(
-      `the instance's disks were taken over by ${later.host}, but this cluster has no record of the takeover`,
+      `the disks were taken over by ${later.host}, but this cluster has no record of the takeover`,
     );
   const writers = withWriter(before, { term, host: nameOf(state, host ?? "") });
   if (writers !== before) await writeHistory(directory, { uuid, writers });

@@ -46,6 +46,9 @@ const HOME = "home";
 /** Suffix of a directory whose disks are still being received. */
 export const ARRIVING_SUFFIX = ".arriving";
 
+/** Holds a directory for each volume; see agent/instances/volumes/volume-files.ts. */
+export const VOLUMES_DIRECTORY = "muster-volumes";
+
 type InstanceRef = Pick<Instance, "uuid" | "diskTemplate" | "diskFormat">;
 /** Retired files can be listed only if the instance has a name and a kind. */
 type StoredInstance = InstanceRef &
@@ -319,7 +322,9 @@ export class InstanceStorage {
   /** Returns the UUIDs of all instances with a local directory on this host. */
   async list(): Promise<readonly string[]> {
     const names = await readdir(this.local).catch(() => []);
-    return names.filter((name) => name !== RETIRED_DIRECTORY && !name.endsWith(ARRIVING_SUFFIX));
+    return names.filter(
+      (name) => ![RETIRED_DIRECTORY, VOLUMES_DIRECTORY].includes(name) && !name.endsWith(ARRIVING_SUFFIX),
+    );
   }
 
   /** Returns the UUIDs of instances whose disks are only partially received. */
@@ -338,6 +343,8 @@ export class InstanceStorage {
   async capacityMib(): Promise<number> {
     let { freeBytes: bytes } = await readDiskSpace(this.local);
     const own = (await this.list()).map((uuid) => join(this.local, uuid));
+    const volumes = await readdir(join(this.local, VOLUMES_DIRECTORY)).catch(() => []);
+    own.push(...volumes.map((id) => join(this.local, VOLUMES_DIRECTORY, id)));
     for (const directory of [...own, ...(await retiredEntries(this.local))]) {
       const names = await readdir(directory).catch(() => []);
       for (const name of names)

@@ -2,6 +2,7 @@ import type { NetworkPlan } from "#agent/ports/privileged.ts";
 import { UNIT_USERS, userOf } from "#agent/privileged/unit-users.ts";
 import * as text from "./literals.ts";
 import { MARKS, type NetworkNames } from "./names.ts";
+import { VOLUME_USER } from "#agent/privileged/volumes/commands.ts";
 
 // The host's nftables table. An `accept` ends only its own chain, so the host's firewall still applies.
 
@@ -339,8 +340,8 @@ function reflectingChains(plan: NetworkPlan, { reflector }: NetworkNames): Chain
   };
 }
 
-/** Matches a new connection of a workload's unit. The load balancer is the one unit that calls all applications. */
-const FROM_PROGRAM = `meta skuid ${UNIT_USERS.first}-${UNIT_USERS.last} meta skuid != ${userOf("balancer-host")} ct state new`;
+/** Matches a new connection of a workload's unit. The load balancer calls all applications, and volumes call their replicas. */
+const FROM_PROGRAM = `meta skuid ${UNIT_USERS.first}-${UNIT_USERS.last} meta skuid != ${userOf("balancer-host")} meta skuid != ${VOLUME_USER} ct state new`;
 
 /** The rule for programs in the guard of reconciler.sh. */
 export const PROGRAM_GUARD = `${FROM_PROGRAM} meta mark & ${MARKS.checked} == 0 drop`;

@@ -44,7 +44,7 @@ import { instanceNamed, instancesByName, isStandalone } from "#shared/registry/q
 import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
-import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { keepsDataInVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 import { shownValues } from "#shared/model/workload-values.ts";
 
@@ -102,7 +102,7 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
     requireUnchanged([...path, field], from[field], to[field]);
   const locks = [lockOf(existing.uuid)];
   const steps = changeSteps(draft, existing, desired);
-  const needsForce = needsReinstall(existing, desired) && !hasOnlyVolumes(existing);
+  const needsForce = needsReinstall(existing, desired) && !keepsDataInVolumes(existing);
   draft.add({ ...change, action: "change", steps, locks, needsForce });
 }
 
@@ -130,6 +130,7 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
     ...(template && { disk_template: template }),
     ...(!reinstalls && { system: image }),
     ...(differs("nics") && { nics }),
+    ...(!isSame(before.mounts, desired.mounts) && { mounts: desired.mounts ?? {} }),
     ...options,
     ...pickFields(to, (["health", "https"] as const).filter(differs)),
     ...(differs("backup_interval_h") && { backup_interval_h: desired.backupIntervalH ?? null }),

@@ -21,7 +21,7 @@ import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
 import { definitionSteps } from "#shared/manifest/reconciled-group-steps.ts";
 import { ScriptedGroupPlan } from "#shared/manifest/scripted-group-steps.ts";
 import { isMadeFor, isReconcilable, unusedSpecsOf } from "#shared/registry/queries/reconciled-groups.ts";
-import { defineVolumes, parseVolumes } from "#shared/manifest/instance-spec.ts";
+import { defineVolumes, describeVolumes, parseVolumes } from "#shared/manifest/volume-spec.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { allocationRequestOf } from "#shared/scaling-groups/template-allocation-request.ts";
@@ -29,6 +29,7 @@ import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import { isOwnPath } from "#shared/manifest/deployer-manifest.ts";
 import { shownValues } from "#shared/model/workload-values.ts";
+import { ownVolumesIn } from "#shared/model/volume-mounts.ts";
 
 const KIND = "scaling group";
 
@@ -53,7 +54,7 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   const desired = defineScalingGroup(
     view,
     path,
-    { ...spec, ...compact({ volumes }) },
+    { ...spec, ...compact({ volumes: describeVolumes(volumes) }) },
     { before, reconciles, cipher: options.cipher },
   );
   // An unfinished update of another's group is no change that a deployer asks for.
@@ -71,10 +72,19 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   if (typeof template === "string") throw invalid([...path, desired.profile ? "profile" : "image"], template);
   requireReferences(view, path, desired, draft.newDatabases);
   draft.notes.push(...unbackedVolumeNotes(state, `Scaling group ${name}`, allocationRequestOf(template, 0)));
+  const paths = Object.keys(ownVolumesIn(volumes));
+  if (
+    paths.length > 0 &&
+    Math.max(desired.size, desired.max ?? 0) > 1 &&
+    (shown.port ?? desired.https) !== undefined
+  )
+    draft.notes.push(
+      `Each instance of scaling group ${name} has its own volume at ${formatNameList(paths)}, so a request finds only the files of the instance that serves it. To share them, mount a named volume there.`,
+    );
   const id = existing?.id ?? options.newUuid();
   const instances = nodesOfCluster(state, id).flatMap(({ instance }) => state.instances.get(instance) ?? []);
   const prunesVolumes = options.prunes && instances.some(hasVolumes);
-  if (isSet(volumes))
+  if (isSet(ownVolumesIn(volumes)))
     for (const { diskTemplate } of instances.filter(hasVolumes))
       requireUnchanged([...path, "disk_template"], diskTemplate, template.disk_template);
   const request = {

@@ -15,6 +15,8 @@ import { allTasks, taskNamed } from "#shared/registry/queries/tasks.ts";
 import { optionsOf } from "#shared/registry/records/instance.ts";
 import type { Task, TaskTemplate } from "#shared/registry/records/task.ts";
 import { decryptValues, encryptValues, shownValues } from "#shared/model/workload-values.ts";
+import { describeVolumes, parseVolumes } from "#shared/manifest/volume-spec.ts";
+import { ownVolumesIn } from "#shared/model/volume-mounts.ts";
 
 const KIND = "task";
 const DEFAULTS = { vcpus: 0, time_zone: TIME_ZONE_DEFAULT, timeout_s: TASK_TIMEOUT_S_DEFAULT };
@@ -24,6 +26,7 @@ type Definition = Pick<Task, "template" | "schedule" | "timeZone" | "timeoutS">;
 function describeTask({ template, schedule, timeZone, timeoutS }: Definition) {
   return {
     ...template,
+    ...(template.volumes && { volumes: describeVolumes(template.volumes) }),
     memory: formatSize(template.memory),
     schedule,
     time_zone: timeZone,
@@ -40,12 +43,16 @@ function defineTask(draft: Draft, path: DocumentPath, name: string, given: TaskS
   const owner = { kind: "task", id: "", name } as const;
   const { wish: run } = oneOffOrder({ view, path, newUuid: options.newUuid }, spec, owner);
   if (INSTANCE_KINDS[run.kind].isVm) throw invalid([...path, "image"], "must be a program or a container");
+  const [own] = Object.keys(ownVolumesIn(parseVolumes(spec.volumes)));
+  if (own !== undefined)
+    throw invalid([...path, "volumes", own], "must name a volume, because a run keeps no data of its own");
   const template: TaskTemplate = {
     image: run.system,
     memory: run.memory.max,
     vcpus: run.vcpus,
     ...optionsOf(run),
     ...compact({
+      volumes: run.mounts,
       params: run.params,
       nics: spec.nics?.map(({ ip: _ip, mac: _mac, ...nic }) => nic),
       group: spec.group,

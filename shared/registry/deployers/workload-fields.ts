@@ -3,7 +3,7 @@ import { isRecord } from "#shared/lib/json.ts";
 import type { ContainerFiles } from "#shared/model/container-mounts.ts";
 import type { NetworkFields } from "#shared/model/container-network.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
-import { volumeSizesOf, withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { volumeUsesOf, withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { optionsOf, type Instance } from "#shared/registry/records/instance.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -37,7 +37,7 @@ export function fieldsOfInstance(instance: Instance): WorkloadFields {
     ...optionsOf(instance),
     image,
     disks: withoutVolumes(disks),
-    volumes: volumeSizesOf(disks),
+    volumes: volumeUsesOf(instance),
     disk_template: instance.diskTemplate,
     disk_format: instance.diskFormat,
     nics,

@@ -8,6 +8,8 @@ import { rewriteJobFilters } from "./rewrite-job-filters.ts";
 import { rewriteJobParameters } from "./rewrite-job-parameters.ts";
 import { rewriteReplicaSets } from "./rewrite-replica-sets.ts";
 import { rewriteScalingGroups } from "./rewrite-scaling-groups.ts";
+import { instancesByName } from "#shared/registry/queries/instances.ts";
+import { syncOwnVolumes } from "#shared/registry/reducers/own-volumes.ts";
 
 // This directory holds all that today's code knows of level 6: the raise, and the readers for a cluster that has yet to
 // rise. Version 0.8.0 deletes it, because its frozen rules contain the raise.
@@ -25,6 +27,7 @@ export function raiseToLevel7(state: RegistryState, entry: EntryContext): Touche
     ...rewriteJobParameters(state, entry),
     ...rewriteClusterMarkers(state, entry),
     ...rewriteMembers(state),
+    ...instancesByName(state).flatMap(({ uuid }) => syncOwnVolumes(state, uuid)),
   ];
   state.level = 7;
   return touched;

@@ -6,6 +6,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { volumeGroupUsageOf } from "./instance-disks.ts";
 import { assignedHostOf, hasLocalDisks } from "./instances.ts";
+import { reservedMibOf } from "./instance-volumes.ts";
 
 type State = Pick<RegistryState, "instances">;
 type Sized = Pick<Instance, "memory" | "vcpus" | "spindles" | "disks" | "diskTemplate" | "wanted">;
@@ -72,7 +73,9 @@ export function withUsage(load: HostUsage, instance: Sized, { runs, stores }: Sh
   return {
     count: load.count + runs,
     memory: load.memory + live * instance.memory.max,
-    disk: load.disk + (isInFiles ? stores * instance.disks.reduce((sum, { size }) => sum + size, 0) : 0),
+    disk:
+      load.disk +
+      (isInFiles ? stores * instance.disks.reduce((sum, disk) => sum + reservedMibOf(disk), 0) : 0),
     volumes: load.volumes + stores * volumeGroupUsageOf(instance),
     // Rounding makes a sum of fractions exact, in any order.
     vcpus: (Math.round(1000 * load.vcpus) + live * Math.round(1000 * instance.vcpus)) / 1000,

@@ -5,11 +5,20 @@ import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
+import { mountsNamedVolumes } from "./instance-volumes.ts";
 
 type State = Pick<RegistryState, "instances">;
 
 const byName = defineIndex(({ name }: Instance) => [name.toLowerCase()]);
 const byDeletion = defineIndex(({ deleting }: Instance) => [deleting && "deleting"]);
+const byRelease = defineIndex(({ host, released }: Instance) => [
+  host === null && !released ? "releasing" : undefined,
+]);
+
+/** Returns the instances that their former hosts have yet to stop. */
+export function releasingInstances({ instances }: State): Instance[] {
+  return [...byRelease(instances).get("releasing")];
+}
 
 /** Returns the instances that their hosts have yet to delete. */
 export function deletingInstances({ instances }: State): Instance[] {
@@ -71,8 +80,12 @@ export function hasUnreplicatedData(instance: Instance): boolean {
   return hasLocalDisks(instance) && (instance.replica?.state ?? "behind") === "behind";
 }
 
-/** Whether an instance's disks exist on only one host. No other host can take it over, so it needs no lease. */
-export function isPinned(instance: Pick<Instance, "diskTemplate">): boolean {
+/**
+ * Whether an instance's data binds it to its host. Another host can take it over only together with its volumes, which
+ * have their own protection against a second writer, so it needs no lease.
+ */
+export function isPinned(instance: Pick<Instance, "diskTemplate" | "mounts">): boolean {
+  if (mountsNamedVolumes(instance)) return true;
   return hasLocalDisks(instance) && !DISK_TEMPLATES[instance.diskTemplate].isMirrored;
 }
 

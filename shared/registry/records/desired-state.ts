@@ -33,7 +33,7 @@ export const UpdateSettings = Type.Object(
     surge: Type.Optional(
       Type.Boolean({
         description:
-          "Whether a new instance starts before the old one stops; never with disks. Default: true, except for a single instance or a fixed port without a load balancer.",
+          "Whether a new instance starts before the old one stops; never with disks. Default: true, except for a single instance with a named volume, and for a single instance or a fixed port without a load balancer.",
       }),
     ),
     min_healthy_s: seconds(0, "How long the first instances of a release must stay healthy. Default: 10."),

@@ -10,7 +10,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { INSTANCE_FIELDS, INSTANCE_OPTIONS, InstanceNic } from "./instance.ts";
 import { Tags } from "./shared-field-schemas.ts";
-import { byMountPath } from "#shared/model/container-mounts.ts";
+import { VolumeUses } from "#shared/model/volume-mounts.ts";
 import { InstanceKind } from "#shared/model/instance-reports.ts";
 
 const Text = Type.String({ minLength: 1, maxLength: INSTANCE_TEXT_CHARS_MAX });
@@ -27,11 +27,7 @@ export const TemplateSettings = Type.Partial(
       maxItems: INSTANCE_DISKS_MAX,
       description: "The name of each disk, or null.",
     }),
-    volumes: byMountPath(
-      Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }),
-      INSTANCE_DISKS_MAX,
-      "Sizes of a container's volumes in MiB, by path.",
-    ),
+    volumes: VolumeUses,
     disk_format: Type.With(DiskFormat, { description: "qcow2 for a VM's disk files. Default: raw." }),
     nics: Type.Array(
       Type.Partial(

@@ -32,6 +32,8 @@ import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
 import { RunOwner } from "#shared/model/one-off-instances.ts";
 import { EncryptedText } from "#shared/model/workload-values.ts";
+import { Mounts, OWN_VOLUME_OPTIONS } from "#shared/model/volume-mounts.ts";
+import { Replica } from "./replica.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -44,6 +46,7 @@ const InstanceDisk = Type.Object({
   size: Mib,
   /** Makes the disk a container's volume; see shared/registry/queries/instance-volumes.ts. */
   mount: Type.Optional(MountPath),
+  ...OWN_VOLUME_OPTIONS,
 });
 
 /** A NIC as requested; null fields were not specified. */
@@ -141,21 +144,6 @@ export const CpuModel = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
 
 const Host = Nullable(Id);
 
-/** The mirror of an instance's disks on a second host; see shared/registry/reducers/instance-disk-replica.ts. */
-const Replica = Type.Object({
-  host: Id,
-  /**
-   * `mirrored`: the replica has every acknowledged write. `equal`: in addition, the instance is stopped and had no
-   * writes in flight. `behind`: any data may be missing.
-   */
-  state: Type.Enum(["behind", "mirrored", "equal"]),
-  /** Log index at which disk replication last restarted. Host reports for an earlier epoch are ignored. */
-  epoch: Count,
-  /** Log index at which the replica was requested; older data on its host is invalid. Absent once fully synced. */
-  madeAt: Type.Optional(Count),
-});
-export type Replica = Readonly<Static<typeof Replica>>;
-
 /** A run's instance may outlast the run's record, so it repeats that record's owner. */
 const InstanceOwner = Type.Union([
   Type.Object({ kind: Type.Literal("node"), id: Id }),
@@ -184,6 +172,8 @@ export const Instance = Type.Object({
   /** Format of all the instance's disks; immutable. Absent means raw. */
   diskFormat: Type.Optional(DiskFormat),
   ...INSTANCE_OPTIONS,
+  /** An instance that mounts a named volume always has that volume's host. */
+  mounts: Type.Optional(Mounts),
   /** Only a standalone instance has these two; a scaling group keeps its own. */
   health: Type.Optional(Health),
   https: Type.Optional(Https),

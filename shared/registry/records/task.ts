@@ -7,6 +7,7 @@ import { INSTANCE_NICS_MAX } from "#shared/registry/limits.ts";
 import { INSTANCE_FIELDS, INSTANCE_OPTIONS } from "./instance.ts";
 import { Count, Id, Peer, Timestamp } from "./shared-field-schemas.ts";
 import { GivenSizes } from "./workload-sizes.ts";
+import { Mounts } from "#shared/model/volume-mounts.ts";
 
 const { before_release: _beforeRelease, hvparams: _hvparams, ...OPTIONS } = INSTANCE_OPTIONS;
 
@@ -17,6 +18,7 @@ const TaskTemplate = Type.Object({
   memory: INSTANCE_FIELDS.memory.properties.max,
   vcpus: INSTANCE_FIELDS.vcpus,
   ...OPTIONS,
+  volumes: Type.Optional(Mounts),
   params: Type.Optional(INSTANCE_FIELDS.params),
   nics: Type.Optional(Type.Array(Type.Record(Type.String(), Type.String()), { maxItems: INSTANCE_NICS_MAX })),
   /** The name of the host group in which the runs are placed. */

@@ -2,7 +2,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import { deterministicId } from "#shared/registry/queries/scaling-groups.ts";
 import { assignedHostOf, instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
-import { addInstance, putInstance } from "./instance.ts";
+import { addInstance, checkMounts, putInstance } from "./instance.ts";
 import { type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -16,8 +16,15 @@ import {
 } from "#shared/registry/records/instance.ts";
 import { TEMPLATE_SETTING_NAMES, type NodeTemplate } from "#shared/registry/records/instance-template.ts";
 import { putFailed, putNode, type NodePlacement } from "./scaling-group-updates.ts";
-import { hasVolumes, volumeDisks, volumeSizesOf } from "#shared/registry/queries/instance-volumes.ts";
+import {
+  hasVolumes,
+  volumeDisks,
+  volumeUsesOf,
+  withFormerVolumes,
+} from "#shared/registry/queries/instance-volumes.ts";
 import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
+import { isSet } from "#shared/model/instance-fields.ts";
+import { mountsIn, ownVolumesIn } from "#shared/model/volume-mounts.ts";
 
 /** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
 export function createNodeInstance(
@@ -59,11 +66,9 @@ export function renewNodeInstance(
 ): readonly Touched[] | string | null {
   const old = state.instances.get(node.instance);
   if (old === undefined || old.deleting || !hasVolumes(old) || assignedHostOf(old) !== host) return null;
-  if (template.kind !== old.kind || (prunes && template.volumes === undefined)) return null;
-  const volumes = { ...template.volumes };
   // After a rollback, an instance may have more and larger volumes than its template.
-  for (const [mount, size] of Object.entries(volumeSizesOf(old.disks)))
-    if (!prunes || mount in volumes) volumes[mount] = Math.max(size, volumes[mount] ?? 0);
+  const volumes = withFormerVolumes(template.volumes ?? {}, volumeUsesOf(old), { prunes });
+  if (template.kind !== old.kind || !isSet(ownVolumesIn(volumes))) return null;
   const fields = instanceFieldsOf(state, node, { ...template, volumes }, { old, index: entry.index });
   if (typeof fields === "string") return fields;
   const renewed: Instance = {
@@ -82,11 +87,13 @@ export function renewNodeInstance(
       "params",
       ...OPTION_NAMES,
     ]),
+    mounts: fields.mounts ?? {},
     tags: sortedTags(fields.tags),
     autoBalance: fields.auto_balance,
     installed: entry.index,
   };
-  return putInstance(state, renewed, entry).touched;
+  const error = checkMounts(state, renewed);
+  return error === null ? putInstance(state, renewed, entry).touched : storedReasonOf(error.refusal);
 }
 
 function withBackupInterval({ backupIntervalH: _former, ...instance }: Instance, hours?: number): Instance {
@@ -122,6 +129,7 @@ function instanceFieldsOf(
       ...disks.map((size, i) => ({ uuid: deterministicId("disk", seed, i), name: names[i] ?? null, size })),
       ...volumeDisks(volumes, (mount) => deterministicId(mount, seed, 0), renewal?.old.disks),
     ],
+    ...mountsIn(volumes),
     nics,
     metadata: {},
     disk_template,

@@ -6,11 +6,10 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { done, refuse } from "./result-types.ts";
 import { rule } from "./define-command.ts";
-import { instanceNotFound, newReplica, staleInstance, putInstance, checkHostInService } from "./instance.ts";
+import { instanceNotFound, staleInstance, putInstance, checkHostInService } from "./instance.ts";
+import { caughtUp, markedBehind, markedMirrored, newReplica } from "./replica-states.ts";
 
-// Disk mirroring of instances. The replica's host may take over unless the replica is behind. The instance's host
-// acknowledges no unmirrored write until the log marks the replica as behind, so the log's order decides between
-// `instance.behind` and a takeover.
+// Disk mirroring of VMs; see ./replica-states.ts.
 
 /** Replaces the disk replica with a new one on host `to`; null removes it. */
 const mirror = rule({ uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state, command, entry) => {
@@ -37,18 +36,18 @@ const behind = rule({ uuid: Uuid, host: Peer, epoch: Count }, (state, command, e
   if (existing === undefined || diskOwnerOf(existing) !== host || (existing.replica?.epoch ?? 0) !== epoch)
     return staleInstance(uuid);
   if (existing.replica === undefined) return done([]);
-  const replica = { ...existing.replica, state: "behind", epoch: entry.index } as const;
+  const replica = markedBehind(existing.replica, entry);
   const next = existing.next === replica.host ? null : existing.next;
   return putInstance(state, { ...existing, replica, next }, entry);
 });
 
 /** Submitted by the instance's host once the disk replica is in sync. */
-const caughtUp = rule(
+const catchUp = rule(
   { uuid: Uuid, epoch: Count, state: Type.Enum(["mirrored", "equal"]) },
   (state, { uuid, epoch, state: now }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing?.replica?.epoch !== epoch) return staleInstance(uuid);
-    const replica = { host: existing.replica.host, epoch, state: now };
+    const replica = caughtUp(existing.replica, now);
     return putInstance(state, { ...existing, replica, made: true }, entry);
   },
 );
@@ -63,13 +62,12 @@ const trust = rule({ uuid: Uuid }, (state, { uuid }, entry) => {
     return refuse("change_refused", { what: `move ${name}`, reason });
   }
   if (replica.state !== "behind") return done([]);
-  const trusted = { ...replica, state: "mirrored", epoch: entry.index } as const;
-  return putInstance(state, { ...existing, replica: trusted }, entry);
+  return putInstance(state, { ...existing, replica: markedMirrored(replica, entry) }, entry);
 });
 
 export const instanceReplicaRules = {
   "instance.mirror": mirror,
   "instance.behind": behind,
-  "instance.caught_up": caughtUp,
+  "instance.caught_up": catchUp,
   "instance.trust": trust,
 };

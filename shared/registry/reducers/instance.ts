@@ -28,7 +28,6 @@ import {
   INSTANCE_OPTIONS,
   OPTION_NAMES,
   type Instance,
-  type Replica,
 } from "#shared/registry/records/instance.ts";
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
 import { updateAddresses } from "./address-ports.ts";
@@ -37,7 +36,11 @@ import { rule, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { BackupInterval } from "#shared/model/instance-backups.ts";
-import { hasVolumes, whyInvalidVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import {
+  hasVolumes,
+  whyInvalidVolumes,
+  whyNoNamedVolumes,
+} from "#shared/registry/queries/instance-volumes.ts";
 import { memoryOn } from "#shared/registry/queries/host-load.ts";
 import { whyInvalidVcpus } from "#shared/model/vcpus.ts";
 import { Health } from "#shared/model/health.ts";
@@ -47,6 +50,10 @@ import { validateSite } from "./site-rules.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
+import { Mounts, mountsIn } from "#shared/model/volume-mounts.ts";
+import { whyApartFromVolumes } from "#shared/registry/queries/volumes.ts";
+import { syncOwnVolumes } from "./own-volumes.ts";
+import { newReplica, swapped } from "./replica-states.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
@@ -62,6 +69,7 @@ const SERVING_FIELDS = {
 const COPIED_FIELDS = [
   ...(Object.keys(INSTANCE_FIELDS) as (keyof typeof INSTANCE_FIELDS)[]),
   ...OPTION_NAMES,
+  "mounts" as const,
 ];
 export const DELETION_OPTIONS = {
   force: Type.Optional(Type.Boolean()),
@@ -80,6 +88,7 @@ const NEW_INSTANCE = {
   ...SERVING_FIELDS,
   ...INSTANCE_FIELDS,
   ...METADATA_FIELD,
+  mounts: Type.Optional(Mounts),
   disk_template: DiskTemplate,
   disk_format: Type.Optional(Type.Literal(DiskFormat.const)),
   auto_balance: Type.Boolean(),
@@ -117,6 +126,7 @@ export function addInstance(
     return refuse("limit_reached", { what: "instances", limit: INSTANCES_MAX });
   const error =
     validateInstance({ uuid, kind, ...spec }) ??
+    checkMounts(state, { name, host, ...spec }) ??
     checkAddresses(state, { uuid, name, nics: command.nics }) ??
     validateSite(state, uuid, command.https ?? undefined) ??
     validateMirroring(state, command);
@@ -170,6 +180,7 @@ const change = rule(
     disks: Type.Optional(disks),
     nics: Type.Optional(nics),
     params: Type.Optional(params),
+    mounts: Type.Optional(Mounts),
     ...INSTANCE_OPTIONS,
     ...SERVING_FIELDS,
     backup_interval_h: Type.Optional(IntervalOrDefault),
@@ -206,6 +217,7 @@ const change = rule(
     const next: Instance = withRoundedDiskSizes({ ...others, ...changed });
     const error =
       validateInstance(next, existing.disks) ??
+      checkMounts(state, next) ??
       validateSite(state, uuid, command.https ?? undefined) ??
       (command.nics === undefined ? null : checkAddresses(state, next));
     if (error !== null) return error;
@@ -349,7 +361,9 @@ const release = rule(
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (existing.term !== (term ?? existing.term) || existing.deleting) return staleInstance(uuid);
-    const hostError = next === null ? null : checkCanMoveTo(state, existing, next);
+    const hostError =
+      checkMounts(state, { ...existing, host: next }) ??
+      (next === null ? null : checkCanMoveTo(state, existing, next));
     if (hostError !== null) return hostError;
     if (existing.host === null) {
       const now = existing.released && next !== null ? hostAssignment(existing, next, entry) : { next };
@@ -439,14 +453,25 @@ export function withoutExemption({ unfencedAt: _ended, ...instance }: Instance):
 }
 
 /** Returns the fields that assign an instance to `host`. If it held the disk replica, the hosts swap roles. */
-export function hostAssignment(instance: Instance, host: MemberId, { index }: EntryContext) {
+export function hostAssignment(instance: Instance, host: MemberId, entry: EntryContext) {
   const { replica } = instance;
-  const swapped = replica?.host === host && { ...replica, host: diskOwnerOf(instance) ?? host, epoch: index };
-  return { host, next: null, released: false, term: index, ...(swapped && { replica: swapped }) };
+  const roles = replica?.host === host && { replica: swapped(replica, diskOwnerOf(instance) ?? host, entry) };
+  return { host, next: null, released: false, term: entry.index, ...roles };
 }
 
-export function newReplica(host: MemberId, { index }: EntryContext): Replica {
-  return { host, state: "behind", epoch: index, madeAt: index };
+/** An instance must be on the host of its named volumes. */
+export function checkMounts(
+  state: RegistryState,
+  instance: Pick<Instance, "name" | "host" | "mounts" | "disks" | "diskTemplate">,
+): Refused | null {
+  const { name, host, mounts } = instance;
+  const rule = whyNoNamedVolumes(instance);
+  if (rule !== null) return refuse("bad_request", { field: "volumes", rule });
+  const reason = whyApartFromVolumes(state, mounts, host);
+  const subject = host === null ? "a host that is chosen later" : nameOf(state, host);
+  return reason === null
+    ? null
+    : refuse("no_host_fits", { instance: name, reasons: [`${subject} ${reason}`] });
 }
 
 function validateMirroring(
@@ -519,20 +544,26 @@ export function putInstance(state: RegistryState, instance: Instance, { at }: En
   return storeInstance(state, { ...instance, changedAt: at });
 }
 
-function storeInstance(state: RegistryState, instance: Instance): Done {
+function storeInstance(state: RegistryState, { mounts, ...others }: Instance): Done {
+  const instance = { ...others, ...mountsIn(mounts) };
   const { uuid } = instance;
   const before = possibleAddressesOf(state.instances.get(uuid));
   state.instances.set(uuid, instance);
   return done([
     recordSet("instances", uuid),
     ...updateAddresses(state, before, targetsOf(state, instance).addresses),
+    ...syncOwnVolumes(state, uuid),
   ]);
 }
 
 function remove(state: RegistryState, uuid: string): Done {
   const before = possibleAddressesOf(state.instances.get(uuid));
   state.instances.delete(uuid);
-  return done([recordDeleted("instances", uuid), ...updateAddresses(state, before, [])]);
+  return done([
+    recordDeleted("instances", uuid),
+    ...updateAddresses(state, before, []),
+    ...syncOwnVolumes(state, uuid),
+  ]);
 }
 
 export function instanceNotFound(instance: string): Refused {

@@ -16,6 +16,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { STEP_SIZE, type GroupSpec } from "./reconcile-group.ts";
 import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
 import { stopsFirst } from "#shared/registry/level-6/readers.ts";
+import { mountsNamedVolumes } from "#shared/registry/queries/instance-volumes.ts";
 
 /** A failed instance is healed after the first time, which doubles with each attempt until all are healthy. */
 const HEAL_AFTER_MS = { first: 5000, max: 600_000 };
@@ -36,7 +37,10 @@ export function groupSpecOf(
     nodes.some(({ instance }) => registry.instances.get(instance)?.disks.length);
   // Without a load balancer, a single instance may rely on being the only one, and clients rely on a fixed port's host.
   const hasFixedPort = request !== null && fixedPortOf(request) !== null;
-  const mayOverlap = isBalanced(registry, group) || (size > 1 && !hasFixedPort && !stopsFirst(desiredState));
+  // A volume's only user may rely on that too, with or without a load balancer.
+  const isOnlyUser = size <= 1 && request !== null && mountsNamedVolumes(request);
+  const mayOverlap =
+    !isOnlyUser && (isBalanced(registry, group) || (size > 1 && !hasFixedPort && !stopsFirst(desiredState)));
   const isReturning = isSameRelease(releaseOf(group), stable);
   const backoff = backoffMs(retries, HEAL_AFTER_MS.first, HEAL_AFTER_MS.max);
   const autoReplaces = behaviorOf(group).auto_replace;

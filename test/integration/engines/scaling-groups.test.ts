@@ -64,7 +64,7 @@ beforeEach(async () => {
   };
   const leaseManager = new LeaseManager({ registry, uptimeMs });
   instances = await InstanceManager.open(
-    { registry, leaseManager, clock, log, transport, cipher: TEST_CIPHER },
+    { registry, membership, leaseManager, clock, log, transport, cipher: TEST_CIPHER },
     options,
   );
   await submit(makeCluster(makeMember(1, { peer: SELF, software_version: SOFTWARE_VERSION })));

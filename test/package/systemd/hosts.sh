@@ -18,7 +18,7 @@
 set -euo pipefail
 
 verb=$1 dir=$2
-programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,python3-redis,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,skopeo,umoci,passt,nftables,wireguard-tools,wireguard-go,dnsmasq-base,conntrack,nmap,tcpdump,iptables,ufw,fakeroot,quota,haproxy,postgresql,pgbackrest,needrestart,ganeti-instance-debootstrap
+programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,python3-redis,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,nbdkit,libnbd-bin,runc,crun,catatonit,skopeo,umoci,passt,nftables,wireguard-tools,wireguard-go,dnsmasq-base,conntrack,nmap,tcpdump,iptables,ufw,fakeroot,quota,haproxy,postgresql,pgbackrest,needrestart,ganeti-instance-debootstrap
 
 # Quickly probes the kernel features needed to boot a host.
 probe() {

@@ -8,6 +8,7 @@ import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { NO_CIPHER } from "#shared/model/workload-values.ts";
+import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 
 // Runs only the agent's instance management, in a process that a test can suspend: `node hanging-agent.ts DIR`. It runs
 // one instance that could fail over to another host.
@@ -26,7 +27,15 @@ const transport = {
 };
 const leaseManager = new LeaseManager({ registry, uptimeMs });
 const instances = await InstanceManager.open(
-  { registry, leaseManager, clock: new SystemClock(), log: new RecordingLog(), transport, cipher: NO_CIPHER },
+  {
+    registry,
+    membership: new FakeMembership(SELF),
+    leaseManager,
+    clock: new SystemClock(),
+    log: new RecordingLog(),
+    transport,
+    cipher: NO_CIPHER,
+  },
   {
     dataDir: root,
     imageSettings: [{ name: "web", kind: "process", command: ["sleep", "1000"], user: null }],

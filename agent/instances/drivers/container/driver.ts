@@ -13,7 +13,7 @@ import type {
   DriverStatus,
   RunningStatus,
 } from "#agent/instances/drivers/driver-interface.ts";
-import { CONTAINER_INIT_PATH, EXEC_SOCKET } from "#agent/instances/drivers/driver-interface.ts";
+import { CONTAINER_INIT_PATH, EXEC_SOCKET, isOnDevice } from "#agent/instances/drivers/driver-interface.ts";
 import { hostNameServers } from "#agent/instances/drivers/guest/host-name-servers.ts";
 import { GuestStateFiles } from "#agent/instances/drivers/guest/state-files.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
@@ -118,7 +118,9 @@ export class ContainerDriver implements Driver {
     const own = { entrypoint: process?.entrypoint ?? [], command: [...usual] };
     const [executable, ...args] = launch.awaitsCommand ? PAUSE : containerCommandOf(own, launch);
     if (executable === undefined) throw new Error(`image ${image} needs a command`);
-    const files = [root.disk, ...launch.disks.filter((disk) => disk !== root.disk)];
+    const all = [root.disk, ...launch.disks.filter((disk) => disk !== root.disk)];
+    const { volumeMounts: mounts = [] } = launch;
+    const files = all.filter((disk) => !isOnDevice(disk, launch));
     const disks = files.map(({ path }) => path);
     for (const disk of disks) await prepareFileSystem(disk);
     await execSocket(disks).remove();
@@ -142,7 +144,8 @@ export class ContainerDriver implements Driver {
       cards: nics,
       nameServers: nameServers.length === 0 && nics.length > 0 ? await hostNameServers() : nameServers,
       untilS: untilMs === null ? null : Math.floor(untilMs / 1000),
-      volumes: launch.disks.flatMap(({ mount }) => mount ?? []),
+      volumes: files.flatMap(({ mount }) => mount ?? []),
+      ...(mounts.length > 0 && { mounts }),
       ...(launch.mountedFiles && { files: launch.mountedFiles }),
       ...(process && { process }),
       ...(imageDirectory !== undefined && { root: "overlay" }),
@@ -151,7 +154,7 @@ export class ContainerDriver implements Driver {
     const program = { command, user: null, container };
     return runner.start({
       ...launch,
-      disks: files,
+      disks: all,
       program,
       ...(imageDirectory !== undefined && { imageDirectory }),
     });

@@ -1,6 +1,6 @@
 // oxlint-disable-next-line no-restricted-imports -- reads /sys, and creates files in private directories
-import { readdir, readFile, truncate, writeFile } from "node:fs/promises";
-import { basename } from "node:path";
+import { readdir, readFile, stat, truncate, writeFile } from "node:fs/promises";
+import { basename, isAbsolute } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
@@ -12,7 +12,7 @@ import { runTool, toolErrorMessage } from "#agent/lib/run-tool.ts";
 /** How much of a disk is read to decide whether it is blank. The Btrfs superblock starts at 64 KiB. */
 const HEAD_BYTES = 68 * 1024;
 /** Minimum unused space on a disk that makes its file system grow. A smaller remainder may be unusable. */
-const UNUSED_BYTES_MIN = 8 * 1024 * 1024;
+export const UNUSED_BYTES_MIN = 8 * 1024 * 1024;
 const E2FSCK_ERRORS_CORRECTED = 1;
 /** Time limit for the kernel to flush a stopped container's writes. */
 const RELEASE_TIMEOUT_MS = 60_000;
@@ -31,6 +31,23 @@ export async function createDisk(disk: string, bytes: number, { hasJournal = tru
     ["-m", "0", "-i", "8192", ...(hasJournal ? [] : ["-O", "^has_journal"])],
     ["lazy_journal_init"],
   );
+}
+
+/** Formats a volume's blank file. Even a small one gets large blocks, because it may grow. */
+export async function formatVolume(disk: string): Promise<void> {
+  await format(disk, ["-m", "0", "-i", "8192", "-b", "4096", "-I", "256"], ["lazy_journal_init"]).catch(
+    (error: unknown) => {
+      throw new Error(`the volume cannot be formatted: ${toolErrorMessage(error)}`, { cause: error });
+    },
+  );
+}
+
+/** Returns whether a disk is blank, and the size of its ext4 file system if it has one. */
+export async function contentOf(
+  disk: string,
+): Promise<{ readonly isBlank: boolean; readonly bytes: number | null }> {
+  const { head } = await headOf(disk);
+  return { isBlank: head.every((byte) => byte === 0), bytes: ext4SizeOf(head) };
 }
 
 async function format(
@@ -83,11 +100,25 @@ function ext4SizeOf(head: Buffer): number | null {
   return count * 2 ** (10 + block.readUInt32LE(0x18));
 }
 
-/** Waits until no loop device uses these disk files. Only then do they contain all writes. */
+/**
+ * Waits until no loop device uses these disk files, or any whose name contains one of these names. Only then do they
+ * contain all writes. Hosts in containers share their loop devices, so the inode tells a disk from another host's copy.
+ */
 export async function waitForLoopRelease(disks: readonly string[]): Promise<void> {
-  const names = disks.map((disk) => basename(disk));
+  const inodes = await Promise.all(
+    disks.map(async (disk) =>
+      isAbsolute(disk) ? ((await stat(disk, { bigint: true }).catch(() => null))?.ino ?? 0n) : null,
+    ),
+  );
+  const isOwn = (file: string): boolean => {
+    const [, inode] = /@(\d+)/.exec(file) ?? [];
+    return disks.some(
+      (disk, at) =>
+        file.includes(basename(disk)) && (inode === undefined || inode === String(inodes[at] ?? inode)),
+    );
+  };
   const deadlineMs = performance.now() + RELEASE_TIMEOUT_MS;
-  while ((await loopBackingFiles()).some((file) => names.some((name) => file.includes(name)))) {
+  while ((await loopBackingFiles()).some(isOwn)) {
     if (performance.now() > deadlineMs) throw new Error("the container's disks are still mounted");
     await sleep(RELEASE_POLL_MS);
   }

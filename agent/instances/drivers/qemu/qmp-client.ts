@@ -67,6 +67,10 @@ export class QmpClient implements Disposable {
     return this.#major;
   }
 
+  get isOpen(): boolean {
+    return !this.#socket.destroyed;
+  }
+
   onEvent(listener: (event: string, data: Arguments) => void): void {
     this.#listener = listener;
   }

@@ -18,6 +18,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
+import { vmReplicas } from "#agent/instances/replication/vm-replicas.ts";
 
 // Tests both sides of a disk replica's catch-up on real files. See test/e2e/instances/vm-disk-replication.test.ts for tests with QEMU.
 
@@ -46,6 +47,11 @@ async function createFixture() {
   const mesh = new FakeMesh({ clock: new FakeClock() });
   const [primary, stranger] = [mesh.join(A), mesh.join("peer-3")];
   const storage = new InstanceStorage({ local: join(directory, "second"), shared: null });
+  const driver = {
+    kill: async () => undefined,
+    inspect: async () => ({ state: "absent" }) as const,
+    serveReplica: async () => 1,
+  };
   new ReplicationSecondary({
     registry: {
       state: log.state,
@@ -55,13 +61,7 @@ async function createFixture() {
       },
     },
     transport: mesh.join(B),
-    driver: {
-      kill: async () => undefined,
-      inspect: async () => ({ state: "absent" }),
-      serveReplica: async () => 1,
-    },
-    storage,
-    runExclusive: (_uuid, work) => work(),
+    stores: [vmReplicas({ registry: log, self: B, driver, storage, runExclusive: (_uuid, work) => work() })],
   }).serve();
   const write = (session: string, blocks: number[], source: ByteSource, from = primary) =>
     WRITE.call(

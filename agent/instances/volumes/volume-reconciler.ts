@@ -1,0 +1,131 @@
+import PQueue from "p-queue";
+
+import { Loop } from "#agent/lib/clock/loop.ts";
+import { isHostDelay } from "#agent/lib/host-delay.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { Volume } from "#shared/registry/records/volume.ts";
+import type { Setup } from "./copy-interface.ts";
+import { OwnedVolume, type Demands, type OwnerDeps } from "./owned-volume.ts";
+
+const QUORUM_TIMEOUT_MS = 2500;
+const WAIT_MS = { retry: 250, standby: 5000, unused: 600_000 };
+
+export interface ReconcilerDeps extends Omit<OwnerDeps, "wake"> {
+  readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
+  readonly self: MemberId;
+  readonly demandsOf: (volume: Volume) => Demands;
+  /** Removes this host's files of the volume. Returns false if it must keep them. */
+  readonly removeCopy: () => Promise<boolean>;
+  /** Called after each step. `isGone` says that nothing of the volume remains on this host. */
+  readonly onStep: (outcome: { readonly isGone: boolean }) => void;
+}
+
+/** Keeps this host's copy of one volume in the role that the registry gives it: owner, replica, or neither. */
+export class VolumeReconciler implements AsyncDisposable {
+  readonly owned: OwnedVolume;
+  readonly #deps: ReconcilerDeps;
+  readonly #id: string;
+  readonly #loop: Loop;
+  readonly #queue = new PQueue({ concurrency: 1 });
+  #adopted: Promise<void> | null = null;
+  /** Whether the local registry is known to be no older than what an earlier agent has done. */
+  #isCurrent = false;
+  /** The owner's term in which the copy is served. */
+  #term: number | null = null;
+  /** Why the last step failed. */
+  failure: { readonly why: string; readonly isDelay: boolean } | null = null;
+
+  constructor(deps: ReconcilerDeps, id: string) {
+    this.#deps = deps;
+    this.#id = id;
+    this.owned = new OwnedVolume({ ...deps, wake: () => this.wake() });
+    this.#loop = new Loop(deps, (signal) => this.#reconcile(signal), {
+      onError: (err) => deps.log.error({ err }, "failed to reconcile a volume"),
+    });
+  }
+
+  start(): void {
+    this.#loop.start();
+  }
+
+  wake(): void {
+    this.#loop.wake();
+  }
+
+  /** Runs `work` between two steps, and then takes the next. */
+  runExclusive<T>(work: () => Promise<T>): Promise<T> {
+    return this.#enqueue(work).finally(() => this.wake());
+  }
+
+  /** Ends all writes to this host's replica, and then accepts the owner's in `setup`, if any. Call in `runExclusive`. */
+  async reopenReplica(volume: Volume, prepare: () => Promise<Setup | null>): Promise<void> {
+    await this.owned.abort(volume);
+    const setup = await prepare();
+    if (setup !== null) await this.#deps.path.start(volume, setup);
+  }
+
+  /** Leaves the volume served. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#loop[Symbol.asyncDispose]();
+    await this.owned.resyncs.cancel();
+  }
+
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    return this.#queue.add(async () => {
+      await (this.#adopted ??= this.#deps.path.adopt());
+      return work();
+    });
+  }
+
+  async #reconcile(signal: AbortSignal): Promise<number> {
+    const { log, onStep } = this.#deps;
+    let waitMs: number | null = WAIT_MS.retry;
+    try {
+      waitMs = await this.#enqueue(() => this.#step(signal));
+      this.failure = null;
+    } catch (error) {
+      signal.throwIfAborted();
+      const failure = { why: errorMessage(error), isDelay: isHostDelay(error) };
+      if (failure.why === this.failure?.why) waitMs = failure.isDelay ? WAIT_MS.retry : WAIT_MS.standby;
+      else log.warn({ err: error }, "failed to reconcile a volume; retrying");
+      this.failure = failure;
+    }
+    onStep({ isGone: waitMs === null && this.#queue.size + this.#queue.pending === 0 });
+    return waitMs ?? WAIT_MS.standby;
+  }
+
+  /** Returns the time until the next step, or null if there is none. */
+  async #step(signal: AbortSignal): Promise<number | null> {
+    const { registry, self, path, demandsOf, removeCopy } = this.#deps;
+    if (!this.#isCurrent && registry.state.cluster !== null)
+      await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
+    this.#isCurrent = registry.state.cluster !== null;
+    const volume = registry.state.volumes.get(this.#id);
+    if (volume?.host === self) {
+      // It may have been away and back, with other writes, since the last step.
+      if (volume.term !== (this.#term ?? volume.term)) await this.owned.abort(volume);
+      this.#term = volume.term;
+      return this.owned.step(volume, demandsOf(volume), signal);
+    }
+    this.owned.hasOwnFault = false;
+    const { setup } = path;
+    const replica = volume?.replica?.host === self ? volume.replica : undefined;
+    if (
+      setup?.mode === "replica" &&
+      setup.epoch === replica?.epoch &&
+      replica.state !== "equal" &&
+      path.isAlive()
+    )
+      return WAIT_MS.standby;
+    // An instance that no longer has a record for its own volume is being stopped, and nothing can take that over.
+    if (volume === undefined && path.isAlive() && path.isMounted()) return WAIT_MS.retry;
+    await this.owned.abort(volume);
+    if (replica !== undefined) return WAIT_MS.unused;
+    // An outdated copy is worth keeping until the volume has all the copies that it should.
+    if (volume !== undefined && volume.replicas > 1 && (volume.replica?.state ?? "behind") === "behind")
+      return WAIT_MS.unused;
+    return this.#isCurrent && (await removeCopy()) ? null : WAIT_MS.unused;
+  }
+}

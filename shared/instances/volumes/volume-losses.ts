@@ -1,0 +1,60 @@
+import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
+import { diskRemoval } from "#shared/instances/disk-removal.ts";
+import { requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import { isInSyncOn, labelOf, volumeSetOf } from "#shared/registry/queries/volumes.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** Returns the data and uptime that a command for a volume costs. `state` is the registry before it. */
+export function volumeLosses(state: Readonly<RegistryState>, command: Command): Loss[] {
+  const volume =
+    command.type.startsWith("volume.") && "id" in command ? state.volumes.get(String(command.id)) : undefined;
+  if (volume === undefined) return [];
+  const subject = `Volume ${labelOf(state, volume)}`;
+  if (command.type === "volume.delete")
+    return [
+      diskRemoval(
+        requestedLoss(
+          "data",
+          `${subject} (${formatBytes(volume.size * 2 ** 20)}) is deleted with all its files.`,
+        ),
+      ),
+    ];
+  if (command.type === "volume.change" && command.replicas === 1 && volume.replica !== undefined)
+    return [requestedLoss("data", `${subject} loses its replica on ${nameOf(state, volume.replica.host)}.`)];
+  const { volumes, users } = volumeSetOf(state, volume);
+  if (command.type === "volume.switch")
+    return volumes
+      .filter(
+        (one) =>
+          command.force === true &&
+          one.replica?.host === command.to &&
+          one.replica.madeAt === undefined &&
+          !isInSyncOn(one, command.to),
+      )
+      .map((one) =>
+        diskRemoval(
+          requestedLoss(
+            "data",
+            `Volume ${labelOf(state, one)} loses the writes that its replica on ${nameOf(state, command.to)} lacks. If a resync was under way, its file system may be damaged.`,
+          ),
+        ),
+      );
+  if (command.type !== "volume.move" || command.to === null) return [];
+  const { to } = command;
+  const running = users.filter(({ wanted: desired }) => desired === "up").map(({ name }) => name);
+  const discarded = volumes.flatMap((one) =>
+    one.replica === undefined || one.replica.host === to
+      ? []
+      : requestedLoss(
+          "data",
+          `The replica of volume ${labelOf(state, one)} on ${nameOf(state, one.replica.host)} is discarded before ${nameOf(state, to)} gets a copy.`,
+        ),
+  );
+  const downtime = requestedLoss(
+    "uptime",
+    `${subject} moves to ${nameOf(state, to)}, which restarts ${formatNameList(running)}.`,
+  );
+  return [...discarded, ...(running.length === 0 ? [] : [downtime])];
+}

@@ -1,0 +1,36 @@
+import { Value } from "typebox/value";
+
+import { byText } from "#shared/lib/canonical-json.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { VolumeUses } from "#shared/model/volume-mounts.ts";
+import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import type { Volume } from "#shared/registry/records/volume.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { isStandalone } from "./instances.ts";
+import { groupNodeOf } from "./scaling-groups.ts";
+import { tasksUsing, usersOf, volumesIn } from "./volumes.ts";
+
+type State = Readonly<RegistryState>;
+
+/** Returns the `volumes` of a group's desired release. */
+export function volumeUsesOfGroup(
+  { profiles }: State,
+  { profile }: Pick<ScalingGroup, "profile">,
+): VolumeUses {
+  const { properties } = profiles.get(profile)?.spec ?? {};
+  const uses = isRecord(properties) ? properties["volumes"] : undefined;
+  return uses !== undefined && Value.Check(VolumeUses, uses) ? uses : {};
+}
+
+/** Returns the names of the scaling groups, standalone instances and tasks that mount a volume, whether or not they run. */
+export function workloadsUsing(state: State, volume: Volume): string[] {
+  const ofInstances = usersOf(state, volume).flatMap((one) => {
+    const group = state.scalingGroups.get(groupNodeOf(state, one.uuid)?.cluster ?? "");
+    return group?.name ?? (isStandalone(one) ? one.name : []);
+  });
+  const groups = [...(volume.name === undefined ? [] : state.scalingGroups.values())].filter((group) =>
+    volumesIn(state, volumeUsesOfGroup(state, group)).some(({ id }) => id === volume.id),
+  );
+  const others = [...groups, ...tasksUsing(state, volume)].map(({ name }) => name);
+  return [...new Set([...ofInstances, ...others])].toSorted(byText);
+}
