@@ -6,6 +6,7 @@
 # - hosts.sh hold DIR N [public]: run N hosts (h1 at 10.88.0.1 and so on) until this process exits. With `public`, they are
 #   also on a second network (h1 at 203.0.113.1 and so on), and the host `outside` is only there, at 203.0.113.100
 # - hosts.sh enter DIR HOST …: run a command on a host
+# - hosts.sh beside DIR HOST …: run a command of this machine in a host's network
 # - hosts.sh forward DIR HOST PORT TO: pass connections from a host's loopback port to the same one of the host TO
 # - hosts.sh reboot DIR HOST [slow]: reboot a host, returning once it is down. A slow host runs a quarter of the time
 # - hosts.sh power_off DIR HOST…: cut the power of hosts, until DIR/HOST.off is removed. A data disk loses what was not
@@ -144,6 +145,10 @@ enter() {
 	shift
 	exec nsenter --target "$pid" --mount --uts --ipc --net --pid --cgroup \
 		env --ignore-environment HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
+}
+
+beside() {
+	exec nsenter --target "$(first "$1")" --net "${@:2}"
 }
 
 forward() {

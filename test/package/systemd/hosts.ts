@@ -1,9 +1,10 @@
-import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_process";
+import { execFile, spawn, spawnSync, type ChildProcess, type ChildProcessByStdio } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm, symlink } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
+import type { Readable, Writable } from "node:stream";
 
 const SCRIPT = new URL("hosts.sh", import.meta.url).pathname;
 /** Caches the test hosts' base system between runs. */
@@ -128,6 +129,11 @@ export class SystemdHosts implements AsyncDisposable {
   /** Cuts a host's power and deletes its disk. */
   async destroy(host: string): Promise<void> {
     await promisify(execFile)(SCRIPT, ["destroy", this.#dir, host]);
+  }
+
+  /** Starts a program of this machine in a host's network. */
+  beside(host: string, command: readonly string[]): ChildProcessByStdio<Writable, Readable, null> {
+    return spawn(SCRIPT, ["beside", this.#dir, host, ...command], { stdio: ["pipe", "pipe", "inherit"] });
   }
 
   /** Makes a loopback port of one host available on another's loopback, until the result is disposed. */

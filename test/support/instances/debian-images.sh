@@ -1,7 +1,7 @@
 #!/bin/bash
 # Builds full Debian images as the OCI layout DIR/layout. They share their first layer, and start like Docker's official
-# images of those programs. Usage: debian-images.sh DIR TAG…, with the tags nginx, postgres, python, mariadb, wordpress
-# and redmine
+# images of those programs. Usage: debian-images.sh DIR TAG…, with the tags nginx, postgres, python, mariadb, gitea,
+# wordpress and redmine
 set -euo pipefail
 version=$(cksum <"$0")
 mkdir -p "$1" && cd "$1"
@@ -27,6 +27,7 @@ build() {
 	cp /etc/hosts /etc/resolv.conf bundle/rootfs/etc/
 	DEBIAN_FRONTEND=noninteractive chroot bundle/rootfs sh -ec "apt-get update -qq
 		apt-get install -y -qq --no-install-recommends $packages; apt-get clean; rm -r /var/lib/apt/lists/*" </dev/null >apt.log 2>&1
+	[ "$tag" != gitea ] || cp /opt/muster-tests/gitea/bin/gitea bundle/rootfs/usr/bin/
 	chroot bundle/rootfs sh -e
 	umoci repack --image "layout:$tag" bundle
 	umoci config --image "layout:$tag" "$@"
@@ -96,6 +97,32 @@ SQL
 	wait
 fi
 exec "$@"
+SCRIPT
+END
+
+# Neither Gitea nor git syncs a pushed object or reference unless it is told to.
+build gitea git --config.entrypoint /entrypoint --config.user git --config.env GITEA_WORK_DIR=/data --config.volume /data <<'END'
+useradd --home-dir /data git
+install -d -o git -g git /data /data/custom /data/custom/conf
+install -o git -g git /dev/null /data/custom/conf/app.ini && cat >/data/custom/conf/app.ini <<'INI'
+[database]
+DB_TYPE = sqlite3
+[security]
+INSTALL_LOCK = true
+PASSWORD_HASH_ALGO = pbkdf2_v1
+[repository]
+ENABLE_PUSH_CREATE_USER = true
+[git.config]
+core.fsync = all
+INI
+install -m 755 /dev/null /entrypoint && cat >/entrypoint <<'SCRIPT'
+#!/bin/sh -e
+if [ ! -e /data/ready ]; then
+	gitea migrate
+	gitea admin user create --username dev --password "$GITEA_PASSWORD" --email dev@example.com --must-change-password=false
+	touch /data/ready && sync
+fi
+exec gitea web
 SCRIPT
 END
 

@@ -78,7 +78,7 @@ export async function startRegistry(
   };
 }
 
-type DebianImage = "nginx" | "postgres" | "python" | "mariadb" | "wordpress" | "redmine";
+type DebianImage = "nginx" | "postgres" | "python" | "mariadb" | "gitea" | "wordpress" | "redmine";
 
 /** Returns an OCI layout with the given tags. The first call for them on a machine takes minutes. */
 export async function debianImages(

@@ -1,0 +1,180 @@
+import { execFile } from "node:child_process";
+import { EventEmitter, once } from "node:events";
+import { existsSync } from "node:fs";
+import { mkdtempDisposable } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+import { createInterface } from "node:readline";
+import { promisify } from "node:util";
+
+import { vi } from "vitest";
+
+import { debianImages } from "#test/support/instances/oci-images.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
+import { NAMES, untilAlive } from "./wait-for-members.ts";
+
+// MariaDB, a SQLite database that two services write, and Gitea, on named volumes of three packaged hosts. Their clients
+// run in the network of a fourth.
+
+export const VOLUME_STACK_SKIP_REASON = existsSync("/opt/muster-tests/gitea") ? null : ".ci/setup installs Gitea with micromamba";
+export const SERVICES = ["mariadb", "web", "worker", "gitea"] as const;
+export const VOLUMES = ["mysql", "shared", "repositories"] as const;
+type Service = (typeof SERVICES)[number];
+
+const IMAGES = ["python", "mariadb", "gitea"] as const;
+const PASSWORD = "correct-horse-battery";
+const CLIENTS = join(import.meta.dirname, "../../support/instances/volume-clients.py");
+const PATIENT = { timeout: 240_000, interval: 500 };
+
+const SQLITE_SERVICE = String.raw`
+import http.server, json, os, signal, sqlite3
+signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+db = sqlite3.connect("/data/db", isolation_level=None, timeout=60)
+db.executescript("pragma journal_mode=wal; pragma synchronous=full; create table if not exists t(who, n, note)")
+class Handler(http.server.BaseHTTPRequestHandler):
+    def answer(self, value):
+        self.send_response(200); self.end_headers(); self.wfile.write(json.dumps(value).encode())
+    def do_POST(self):
+        db.execute("insert into t values(?, ?, randomblob(2000))", self.path.split("/")[1:]); self.answer(None)
+    def do_GET(self):
+        rows = [int(n) for (n,) in db.execute("select n from t where who = ?", [self.path[1:]])]
+        self.answer([rows, db.execute("pragma integrity_check").fetchone()[0]] if self.path != "/" else None)
+    def log_message(*_): pass
+http.server.HTTPServer(("", 80), Handler).serve_forever()`;
+
+const sqlite = (port: number) => ({
+  image: "python",
+  command: ["python3", "/service.py"],
+  files: { "/service.py": { text: SQLITE_SERVICE } },
+  container_port: 80,
+  port,
+  health: "/",
+  update: { min_healthy_s: 1 },
+  volumes: { "/data": "shared" },
+});
+
+export const MANIFEST = {
+  volumes: { mysql: { size: "4G" }, shared: { size: "64M" }, repositories: {} },
+  instances: {
+    mariadb: {
+      image: "mariadb",
+      memory: "1G",
+      publish: ["3306:3306"],
+      volumes: { "/var/lib/mysql": "mysql" },
+      env: { MARIADB_ROOT_PASSWORD: PASSWORD, MARIADB_DATABASE: "shop", MARIADB_USER: "shop", MARIADB_PASSWORD: PASSWORD },
+    },
+    gitea: { image: "gitea", memory: "1G", publish: ["3000:3000"], volumes: { "/data": "repositories" }, env: { GITEA_PASSWORD: PASSWORD } },
+  },
+  scaling_groups: { web: sqlite(8081), worker: sqlite(8082) },
+};
+
+export const addressOf = (host: string): string => host.replace("h", "10.88.0.");
+
+const applyScript = (manifest: object): string =>
+  `cat >/srv/stack.json <<'END'\n${JSON.stringify(manifest)}\nEND\nmuster apply -f /srv/stack.json`;
+
+export interface VolumeState {
+  readonly name: string;
+  readonly id: string;
+  readonly host: string;
+  readonly replica: { readonly host: string; readonly state: string } | null;
+}
+
+export class VolumeStack implements AsyncDisposable {
+  readonly hosts: SystemdHosts;
+  /** A host that is up. */
+  witness = "h1";
+  readonly #stack: AsyncDisposableStack;
+  readonly #events = new EventEmitter();
+  readonly #clients: ReturnType<SystemdHosts["beside"]>;
+
+  private constructor(hosts: SystemdHosts, clients: ReturnType<SystemdHosts["beside"]>, stack: AsyncDisposableStack) {
+    this.hosts = hosts;
+    this.#clients = clients;
+    createInterface(clients.stdout).on("line", (line) => this.#events.emit(line.split(" ")[0] ?? "", line.slice(line.indexOf(" "))));
+    this.#stack = stack;
+  }
+
+  static async start(deb: string): Promise<VolumeStack> {
+    await using stack = new AsyncDisposableStack();
+    const layout = await debianImages(IMAGES);
+    const { path: directory } = stack.use(await mkdtempDisposable(join(tmpdir(), "muster-volumes-")));
+    const hosts = stack.use(await SystemdHosts.boot(NAMES.length + 1, undefined, { dataDiskGib: 24 }));
+    for (const image of IMAGES) {
+      const archive = join(directory, `${image}.tar`);
+      await promisify(execFile)("skopeo", ["copy", "--quiet", `oci:${layout}:${image}`, `oci-archive:${archive}`]);
+      await hosts.put("h1", archive, "/srv");
+    }
+    await Promise.all(
+      NAMES.map(async (host) => {
+        await hosts.put(host, deb, "/srv");
+        await hosts.run(host, `mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}\n${ADD_LOOP_DEVICES}\napt-get install -y /srv/${basename(deb)}`);
+      }),
+    );
+    const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster up")) ?? [];
+    await hosts.run("h2", joining);
+    const [, again = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster token")) ?? [];
+    await hosts.run("h3", again);
+    await untilAlive(hosts, NAMES.length);
+    await hosts.run("h1", `for name in ${IMAGES.join(" ")}; do muster images add $name --kind container --file /srv/$name.tar; done`);
+    await hosts.run("h1", applyScript(MANIFEST));
+    const clients = hosts.beside("h4", ["/usr/bin/python3", CLIENTS, directory, PASSWORD, ...NAMES.map(addressOf)]);
+    stack.defer(() => void clients.kill("SIGKILL"));
+    return new VolumeStack(hosts, clients, stack.move());
+  }
+
+  run(script: string, host = this.witness): Promise<string> {
+    return this.hosts.run(host, script);
+  }
+
+  apply(manifest: object): Promise<string> {
+    return this.run(applyScript(manifest));
+  }
+
+  async volumes(): Promise<VolumeState[]> {
+    return (JSON.parse(await this.run("muster volumes --json")) as { volumes: VolumeState[] }).volumes;
+  }
+
+  async volume(name: (typeof VOLUMES)[number]): Promise<VolumeState> {
+    return (await this.volumes()).find((one) => one.name === name) as VolumeState;
+  }
+
+  /** Resolves, with the seconds that each took, once these services have acknowledged two more writes. */
+  async untilWritten(services: readonly Service[] = SERVICES): Promise<Record<string, number>> {
+    const [startMs, signal] = [performance.now(), AbortSignal.timeout(PATIENT.timeout)];
+    const written = services.map(async (service) => {
+      // The first may have been under way.
+      for (let count = 0; count < 2; count += 1) await once(this.#events, service, { signal }).catch(() => this.#fail(`${service} takes no writes`));
+      return [service, Math.round((performance.now() - startMs) / 100) / 10] as const;
+    });
+    return Object.fromEntries(await Promise.all(written));
+  }
+
+  /** Resolves once every volume has two copies, and any host could go down. */
+  async untilRedundant(): Promise<void> {
+    const check = async (): Promise<void> => {
+      const lagging = (await this.volumes()).filter(({ replica }) => (replica?.state ?? "behind") === "behind");
+      if (lagging.length > 0) throw new Error(JSON.stringify(lagging));
+    };
+    await vi.waitFor(check, PATIENT).catch((error: unknown) => this.#fail(String(error)));
+  }
+
+  /** Returns, by service, the acknowledged writes that it lacks and the result of its own check. */
+  async check(): Promise<unknown> {
+    const checked = once(this.#events, "checked");
+    this.#clients.stdin.write("\n");
+    return JSON.parse(String((await checked)[0]));
+  }
+
+  async #fail(message: string): Promise<never> {
+    const script = "muster status || true; muster volumes || true; journalctl --no-pager -o short-precise -n 25 -u 'muster-volume-*' -u 'muster-instance-*'; journalctl --no-pager -o cat -u muster | grep -i volume | tail -n 15";
+    const logs = await Promise.all(NAMES.map((host) => this.run(script, host).catch(String)));
+    throw new Error([message, ...logs].join("\n\n"));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#stack.disposeAsync();
+  }
+}
