@@ -20,7 +20,10 @@ mountVolume() {
 	local device
 	device=$(deviceOf "$1") || return
 	mkdir -p "$2"
-	# While the device is open, no other file can get its number. Unused inode tables stay holes in the volume's file.
+	# Many programs never sync. With these options, what they add reaches both copies within a second or so, and before
+	# the names that refer to it. Unused inode tables stay holes in the volume's file.
+	local options=nodev,nodelalloc,commit=1,noinit_itable,errors=remount-ro
+	# While the device is open, no other file can get its number.
 	# shellcheck disable=SC2094 # the device is only held open
-	{ [ "$(deviceOf "$1")" = "$device" ] && mount -t ext4 -o nodev,noinit_itable,errors=remount-ro "$device" "$2"; } <"$device"
+	{ [ "$(deviceOf "$1")" = "$device" ] && mount -t ext4 -o $options "$device" "$2"; } <"$device"
 }

@@ -113,10 +113,8 @@ export class VolumeStack implements AsyncDisposable {
         await hosts.run(host, `mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}\n${ADD_LOOP_DEVICES}\napt-get install -y /srv/${basename(deb)}`);
       }),
     );
-    const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster up")) ?? [];
-    await hosts.run("h2", joining);
-    const [, again = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster token")) ?? [];
-    await hosts.run("h3", again);
+    const joins = (await hosts.run("h1", "muster up")).match(/(?<=^sudo )muster join .*$/gm) ?? [];
+    for (const [at, host] of NAMES.slice(1).entries()) await hosts.run(host, joins[at] ?? "false");
     await untilAlive(hosts, NAMES.length);
     await hosts.run("h1", `for name in ${IMAGES.join(" ")}; do muster images add $name --kind container --file /srv/$name.tar; done`);
     await hosts.run("h1", applyScript(MANIFEST));
