@@ -41,21 +41,21 @@ const DRIVERS = [
   "integration/engines/{engine-conformance,haproxy-holding,instance-drivers,process-supervisor,proxy-process}",
   "integration/engines/postgres-{archive,failover}",
   "integration/mesh/{transport-suite,byte-streams}",
-  "integration/programs/{acme-orders,workload-network,disk-copy,write-pause}",
+  "integration/programs/{acme-orders,workload-network,disk-copy,write-pause,volume-data-path}",
 ];
 
 const JOURNEYS = [
   "e2e/clients/{bootstrap-scripts,orchestrator-api,ganeti-clients,openstack-clients}",
   "e2e/databases/{sentinel,database-restore,postgres-changes}",
-  "e2e/instances/{rollouts,site-certificates,standalone-site,tasks,volume-backups}",
+  "e2e/instances/{rollouts,site-certificates,standalone-site,tasks,volume-backups,container-volumes}",
   "e2e/dashboard/dashboard",
   "e2e/upgrade/rolling-upgrade",
 ];
 
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
-  "integration/programs/workload-network",
-  "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,health-checks,containers-on-debian,lvm-volumes,wordpress,redmine,recover-everything}",
+  "integration/programs/{workload-network,volume-data-path}",
+  "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,container-volumes,health-checks,containers-on-debian,lvm-volumes,wordpress,redmine,recover-everything}",
 ];
 const INSTANCE_DRIVERS = [
   "integration/engines/{*instance*,scaling-groups,haproxy-*,os-definitions,process-*}",

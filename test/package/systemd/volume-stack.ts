@@ -14,6 +14,7 @@ import { debianImages } from "#test/support/instances/oci-images.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
+import type { VolumeSummary } from "#shared/contract/volumes.ts";
 
 // MariaDB, a SQLite database that two services write, and Gitea, on named volumes of three packaged hosts. Their clients
 // run in the network of a fourth.
@@ -75,13 +76,6 @@ export const addressOf = (host: string): string => host.replace("h", "10.88.0.")
 const applyScript = (manifest: object): string =>
   `cat >/srv/stack.json <<'END'\n${JSON.stringify(manifest)}\nEND\nmuster apply -f /srv/stack.json`;
 
-export interface VolumeState {
-  readonly name: string;
-  readonly id: string;
-  readonly host: string;
-  readonly replica: { readonly host: string; readonly state: string } | null;
-}
-
 export class VolumeStack implements AsyncDisposable {
   readonly hosts: SystemdHosts;
   /** A host that is up. */
@@ -131,12 +125,12 @@ export class VolumeStack implements AsyncDisposable {
     return this.run(applyScript(manifest));
   }
 
-  async volumes(): Promise<VolumeState[]> {
-    return (JSON.parse(await this.run("muster volumes --json")) as { volumes: VolumeState[] }).volumes;
+  async volumes(): Promise<VolumeSummary[]> {
+    return (JSON.parse(await this.run("muster volumes --json")) as { volumes: VolumeSummary[] }).volumes;
   }
 
-  async volume(name: (typeof VOLUMES)[number]): Promise<VolumeState> {
-    return (await this.volumes()).find((one) => one.name === name) as VolumeState;
+  async volume(name: (typeof VOLUMES)[number]): Promise<VolumeSummary> {
+    return (await this.volumes()).find((one) => one.name === name) as VolumeSummary;
   }
 
   /** Resolves, with the seconds that each took, once these services have acknowledged two more writes. */
@@ -150,10 +144,10 @@ export class VolumeStack implements AsyncDisposable {
     return Object.fromEntries(await Promise.all(written));
   }
 
-  /** Resolves once every volume has two copies, and any host could go down. */
+  /** Resolves once every volume has two copies. */
   async untilRedundant(): Promise<void> {
     const check = async (): Promise<void> => {
-      const lagging = (await this.volumes()).filter(({ replica }) => (replica?.state ?? "behind") === "behind");
+      const lagging = (await this.volumes()).filter(({ state }) => state !== "two_copies");
       if (lagging.length > 0) throw new Error(JSON.stringify(lagging));
     };
     await vi.waitFor(check, PATIENT).catch((error: unknown) => this.#fail(String(error)));
