@@ -269,6 +269,7 @@ export const WALLS: Walls = {
       "setup",
       "hosts",
       "tasks",
+      "volumes",
       "status",
       "diagnosis",
       "administration",

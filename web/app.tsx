@@ -29,6 +29,7 @@ import { Services } from "./pages/services.tsx";
 import { Settings } from "./pages/settings.tsx";
 import { Task } from "./pages/task.tsx";
 import { Users } from "./pages/users.tsx";
+import { Volumes } from "./pages/volumes.tsx";
 import { Page } from "./components/page-layout.tsx";
 import { Icon, type IconName } from "./components/icon.tsx";
 
@@ -67,6 +68,7 @@ const SECTIONS: readonly Section[] = [
     icon: "instance",
     pages: { instances: (name) => (name ? <Instance called={name} /> : <Instances />) },
   },
+  { name: "Volumes", icon: "volume", pages: { volumes: () => <Volumes /> } },
   { name: "Services", icon: "service", pages: { services: () => <Services /> } },
   {
     name: "Topology",

@@ -68,6 +68,7 @@ import { certificateCommands } from "./instances/certificates.ts";
 import { secretCommands } from "./configuration/secrets.ts";
 import { runCommand } from "./tasks/run-command.ts";
 import { taskCommands } from "./tasks/tasks.ts";
+import { volumeCommands } from "./volumes/volumes.ts";
 import { warnOfRepeatedFlags } from "./command/repeated-values.ts";
 import { DEFAULT_DEV_DIR } from "./dev/agent-setup.ts";
 
@@ -84,6 +85,7 @@ const JOB_COMMANDS = {
   instances: ["create", "start", "stop", "restart", "move", "migrate", "grow", "export", "delete"],
   databases: ["create", "scale", "switchover", "upgrade", "change", "backup", "restore", "resync", "delete"],
   "scaling-groups": ["create", "resize", "recover", "delete"],
+  volumes: ["create", "grow", "move", "delete"],
 };
 
 export function musterCommand(): Command {
@@ -220,6 +222,7 @@ export function musterCommand(): Command {
   secretCommands(program);
   certificateCommands(program);
   scalingGroupCommands(program);
+  volumeCommands(program);
   taskCommands(program);
   runCommand(program);
   networkCommands(program);

@@ -7,15 +7,16 @@ import { Type, type Static } from "typebox";
 import { defineRpc } from "#agent/lib/rpc.ts";
 import { raceTimeout, startTimer } from "#agent/lib/timeouts.ts";
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
-import type { AttachedCommand, ConsoleKind, ConsoleOutput, Consoles } from "#agent/ports/instances.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
 import {
-  ConsoleInput,
-  ConsoleKindName,
-  ConsolePiece,
-  ExecRequest,
-  OpenedConsole,
-} from "#shared/contract/instances.ts";
+  isVolumeTransfer,
+  VOLUME_TRANSFER_KINDS,
+  type AttachedCommand,
+  type ConsoleKind,
+  type ConsoleOutput,
+  type Consoles,
+} from "#agent/ports/instances.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import { ConsoleKindName, ConsolePiece, ExecRequest, OpenedConsole } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { parseOrBadRequest, PlainUuid } from "./path-component-validation.ts";
@@ -35,11 +36,11 @@ const ConsoleRequest = Type.Union([
   Type.Object({
     do: Type.Literal("open"),
     uuid: PlainUuid,
-    kind: Type.Union([ConsoleKindName, Type.Enum(["output", "exec"])]),
+    kind: Type.Union([ConsoleKindName, Type.Enum(["output", "exec", ...VOLUME_TRANSFER_KINDS])]),
     attached: Type.Optional(ExecRequest),
   }),
   Type.Object({ do: Type.Literal("read"), ...Session, from: Type.Integer({ minimum: 0 }) }),
-  Type.Object({ do: Type.Literal("write"), ...Session, ...ConsoleInput.properties }),
+  Type.Object({ do: Type.Literal("write"), ...Session, data: Type.String() }),
   Type.Object({ do: Type.Literal("close"), ...Session }),
 ]);
 type ConsoleRequest = Static<typeof ConsoleRequest>;
@@ -189,7 +190,8 @@ export class MeshConsoles implements Consoles, Disposable {
     });
     const of = `${uuid} ${kind}`;
     for (const connection of this.#connections.values())
-      if (connection.of === of && kind !== "exec") connection.close("another client opened the console");
+      if (connection.of === of && kind !== "exec" && !isVolumeTransfer(kind))
+        connection.close("another client opened the console");
     // The API admits a deployer to a session by the instance that its ID names.
     const session =
       attached === undefined ? randomUUID() : `${uuid}_${randomBytes(16).toString("base64url")}`;

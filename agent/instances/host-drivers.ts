@@ -22,6 +22,7 @@ import { INSTANCE_KINDS, InstanceKind, type HostInstances } from "#shared/model/
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ContainerDriver } from "./drivers/container/driver.ts";
 import { findWorkingRuntime } from "./drivers/container/runtime-probe.ts";
+import { ToolShells } from "./drivers/container/tool-shells.ts";
 import { UnpackedImages } from "./drivers/container/unpacked-images.ts";
 import { expandOsVariants, type OsVariant } from "./definitions/os-variants.ts";
 import { IsolatedDriver } from "./drivers/systemd-unit-driver.ts";
@@ -89,6 +90,7 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   readonly forVolumes: {
     readonly ports: InstancePortAllocator;
     readonly root: VolumeRoot;
+    readonly shells: ToolShells;
     readonly tag: string;
   };
   readonly runsContainers: boolean;
@@ -175,15 +177,13 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   };
   const taps = new TapDevices({ privileged }, { host: self });
   const machines = new QemuDriver({ runner, images, taps, ports, network: deps.network }, driverOptions);
-  const unpacked = new UnpackedImages(
-    { runner: tools, images },
-    {
-      directory: unpackedDirectory,
-      get runtime() {
-        return runtime;
-      },
+  const toolPlace = {
+    directory: unpackedDirectory,
+    get runtime() {
+      return runtime;
     },
-  );
+  };
+  const unpacked = new UnpackedImages({ runner: tools, images }, toolPlace);
   const containers = new ContainerDriver({ runner, images: unpacked, taps }, driverOptions);
   const pruning = new Loop(deps, () => containers.pruneImages(clock.now()), {
     everyMs: PRUNE_EVERY_MS,
@@ -229,7 +229,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       fake: timed(new FakeDriver()),
     },
     definitions: { variants, isService },
-    forVolumes: { ports, root: volumeRootOf(privileged), tag },
+    forVolumes: { ports, root: volumeRootOf(privileged), shells: new ToolShells(tools, toolPlace), tag },
     get runsContainers() {
       return !(runtime instanceof Error);
     },

@@ -63,7 +63,7 @@ import { MeshUsage } from "./resource-usage-rpc.ts";
 import { Migrations } from "./live-migration.ts";
 import { parseOrBadRequest, isPlainUuid, PlainUuid, requireInstance } from "./path-component-validation.ts";
 import { attachCommand } from "./command-sessions.ts";
-import type { AttachedCommand } from "#agent/ports/instances.ts";
+import { isVolumeTransfer, type AttachedCommand } from "#agent/ports/instances.ts";
 import { outputConsole } from "./output-console.ts";
 import { RemoteReceiver } from "./transfer/cross-cluster-receiver.ts";
 import { MeshRetainedFiles } from "./transfer/retained-files.ts";
@@ -325,6 +325,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     new ReplicationSecondary({ ...deps, stores }).serve();
     const connect = async (uuid: string, kind: ConsoleKind, attached?: AttachedCommand) => {
       if (attached !== undefined) return attachCommand({ ...deps, drivers: hostDrivers }, uuid, attached);
+      if (isVolumeTransfer(kind)) return this.containerVolumes.transfer(uuid, kind);
       if (kind === "output") return outputConsole({ runner: hostDrivers.drivers.process, clock }, uuid);
       return kind === "exec" ? hostDrivers.connectForExec(uuid) : driver.console(uuid, kind);
     };

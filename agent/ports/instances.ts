@@ -45,8 +45,18 @@ export interface ImageSetting {
   readonly definition?: DefinitionSetting;
 }
 
-/** The kinds of instance console. `output` shows what a program or a container prints; `exec` runs a command. */
-export type ConsoleKind = "serial" | "vnc" | "output" | "exec";
+/** `import` fills an empty volume from an archive, and `replace` any volume. */
+export const VOLUME_TRANSFER_KINDS = ["import", "replace", "export"] as const;
+export type VolumeTransferKind = (typeof VOLUME_TRANSFER_KINDS)[number];
+
+export const isVolumeTransfer = (kind: string): kind is VolumeTransferKind =>
+  VOLUME_TRANSFER_KINDS.some((one) => one === kind);
+
+/**
+ * The kinds of console. `output` shows what a program or a container prints; `exec` runs a command. A transfer's
+ * session belongs to a volume instead of an instance.
+ */
+export type ConsoleKind = "serial" | "vnc" | "output" | "exec" | VolumeTransferKind;
 
 /** A user's command for the one-off instance that waits for it. */
 export interface AttachedCommand {
@@ -59,7 +69,7 @@ export type ConsoleOutput = { readonly data: string; readonly next: number; read
 
 /** Consoles of the instances on any host. Bytes are in base64. All reject with an AppError. */
 export interface Consoles {
-  /** Opens a console session and returns its id. Except for `exec`, an existing one is disconnected. */
+  /** Opens a console session and returns its id. Except for `exec` and transfers, an existing one is disconnected. */
   open(host: MemberId, uuid: string, kind: ConsoleKind, attached?: AttachedCommand): Promise<string>;
   /** Returns a console's output after byte offset `from`. Long-polls if there is none yet. */
   read(host: MemberId, session: string, from: number): Promise<ConsoleOutput>;

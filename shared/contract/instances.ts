@@ -39,6 +39,8 @@ export const UsageList = Type.Object({ instances: Type.Array(UsageOfInstance) })
 // Consoles of instances, in the native API (docs/reference/api/native.md).
 
 export const CONSOLE_INPUT_BYTES_MAX = 48 * 1024;
+/** The limit for input that is sent as bytes. In base64, it fits into a mesh frame. */
+export const SESSION_INPUT_BYTES_MAX = 512 * 1024;
 
 export const ConsoleKindName = Type.Enum(["serial", "vnc"]);
 export const ConsoleRequest = Type.Union([

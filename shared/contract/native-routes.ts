@@ -11,6 +11,7 @@ import { INSTANCE_ROUTES } from "./routes/instances.ts";
 import { NETWORK_ROUTES } from "./routes/networks.ts";
 import { SCALING_GROUP_ROUTES } from "./routes/scaling-groups.ts";
 import { TASK_ROUTES } from "./routes/tasks.ts";
+import { VOLUME_ROUTES } from "./routes/volumes.ts";
 
 export interface RouteSchemas {
   /** Without a schema, the path's parameters are any strings. */
@@ -36,6 +37,7 @@ export const NATIVE_ROUTES = {
   ...NETWORK_ROUTES,
   ...SCALING_GROUP_ROUTES,
   ...TASK_ROUTES,
+  ...VOLUME_ROUTES,
   ...CERTIFICATE_ROUTES,
   ...DIAGNOSTIC_ROUTES,
 } satisfies Readonly<Record<string, RouteSchemas>>;

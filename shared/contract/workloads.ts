@@ -4,6 +4,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 import { INSTANCE_GRACE_S_MAX } from "#shared/registry/limits.ts";
 import { fields, InstanceSpec, Name } from "./manifest-fields.ts";
 import { Size } from "./manifest-volumes.ts";
+import { VolumeMount } from "./volumes.ts";
 import { GuestState } from "#shared/model/instance-backups.ts";
 import { BackupStanding } from "#shared/model/stored-backups.ts";
 
@@ -46,6 +47,8 @@ export const InstanceDetail = Type.Object({
   problem: Nullable(Text),
   disks_mb: Type.Array(Type.Integer()),
   disk_template: Text,
+  /** A container's named and own volumes. Absent if there are none. */
+  volumes: Type.Optional(Type.Array(VolumeMount)),
   /** The second host of mirrored disks. `host` is null if it has left the cluster. */
   replica: Nullable(Type.Object({ host: Nullable(Text), is_current: Type.Boolean() })),
   nics: Type.Array(Type.Object({ mac: Text, ip: Nullable(Text) })),

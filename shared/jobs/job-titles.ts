@@ -78,6 +78,11 @@ const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = 
   NODE_OPERATION: "Run an operation on instance %",
   NODE_DELETE: "Delete instance %",
 
+  VOLUME_CREATE: "Create volume %",
+  VOLUME_GROW: "Grow volume %",
+  VOLUME_MOVE: "Move volume %",
+  VOLUME_DELETE: "Delete volume %",
+
   OP_NODE_ADD: "Add host %",
   OP_NODE_SET_PARAMS: hostChangeTitle,
   OP_NODE_EVACUATE: "Move all instances off host %",

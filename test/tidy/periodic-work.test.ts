@@ -25,6 +25,7 @@ const PLAIN_INTERVALS: Readonly<Record<string, number>> = {
   "agent/databases/proxy/serving-proxy.ts": 3,
   "agent/instances/console-relay.ts": 1,
   "agent/instances/drivers/write-pause.ts": 1,
+  "agent/instances/volumes/volume-transfers.ts": 1,
   "agent/lib/clock/loop.ts": 1,
   "agent/privileged/pause-writes.ts": 1,
   "agent/privileged/stall-guard.ts": 1,

@@ -1,5 +1,6 @@
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import { instanceStatusWord } from "#shared/contract/status-words.ts";
+import { describeMount } from "#shared/contract/volume-words.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
@@ -72,6 +73,7 @@ export function Instance({ called }: { readonly called: string }) {
           vcpus,
           memory_mb,
           disks_mb,
+          volumes,
           host,
           replica,
           image,
@@ -120,6 +122,11 @@ export function Instance({ called }: { readonly called: string }) {
                   Host: host && <HostLink name={host} />,
                   "Scaling group": group && <a href={linkTo("applications", group)}>{group}</a>,
                   "Disk replica": replica?.host && <HostLink name={replica.host} />,
+                  Volumes: volumes && (
+                    <a href={linkTo("volumes")}>
+                      {volumes.map((mount) => describeMount(mount.volume, mount)).join(", ")}
+                    </a>
+                  ),
                   Image: `${imageLabel(image)} (${KIND_NAMES[kind] ?? kind})`,
                   Addresses: addresses.join(", "),
                   Port: port,

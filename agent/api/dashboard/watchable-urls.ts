@@ -40,6 +40,7 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   "/muster/v1/instances": INSTANCES,
   "/muster/v1/instances/*": INSTANCES,
   "/muster/v1/instances/*/usage": { topics: ["instances"], everyMs: 5000 },
+  "/muster/v1/volumes": { ...INSTANCES, topics: ["volumes", "instances", "tasks", "members"] },
   "/muster/v1/elastic-clusters": SCALING_GROUPS,
   "/muster/v1/elastic-clusters/*": SCALING_GROUPS,
   "/muster/v1/elastic-clusters/*/sizes": {

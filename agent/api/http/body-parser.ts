@@ -14,6 +14,13 @@ import type { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
 import { isTrusted } from "./caller-reach.ts";
 
+declare module "fastify" {
+  interface FastifyContextConfig {
+    /** Set for a route whose body is not JSON. Its handler gets a `Buffer`. */
+    readonly takesBytes?: true;
+  }
+}
+
 /** Request bodies up to this size do not count towards the limit on concurrent large bodies. */
 const SMALL_BYTES_MAX = 4096;
 /** Locating a syntax error costs many times as much as parsing, so longer bodies are refused without a line and column. */
@@ -33,6 +40,7 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
   app.addContentTypeParser(["application/json", "*"], { parseAs: "buffer" }, (request, body, done) => {
     // Unknown paths are unauthenticated and have no handler, so their bodies are not parsed.
     if (request.is404) return done(null, undefined);
+    if (request.routeOptions.config.takesBytes) return done(null, body);
     parsing.run(sourceOf(callerOf(request)), () => {
       if (request.response?.closed === true)
         return done(badBody("was not read because the client disconnected"));

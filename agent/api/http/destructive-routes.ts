@@ -57,6 +57,9 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/elastic-clusters/:id/resize", "guarded"],
   ["POST /muster/v1/elastic-clusters/:id/restart", "requested"],
   ["POST /muster/v1/elastic-clusters/:id/recover", "guarded"],
+  ["DELETE /muster/v1/volumes/:volume", "guarded"],
+  ["POST /muster/v1/volumes/:volume/move", "requested"],
+  ["POST /muster/v1/volumes/:volume/import", "requested"],
   ["DELETE /muster/v1/tasks/:task", "requested"],
   ["POST /muster/v1/runs/:run/stop", "requested"],
 

@@ -22,7 +22,7 @@ export function trimBodies(
     }
   };
   app.addHook("preValidation", (request, _reply, done) => {
-    visit(request.body);
+    if (!Buffer.isBuffer(request.body)) visit(request.body);
     done();
   });
 }

@@ -1,7 +1,7 @@
 import type { FastifyContextConfig, FastifyRequest } from "fastify";
 
 import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
-import { CONSOLE_INPUT_BYTES_MAX } from "#shared/contract/instances.ts";
+import { CONSOLE_INPUT_BYTES_MAX, SESSION_INPUT_BYTES_MAX } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { startFrame } from "#shared/contract/exec-frames.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
@@ -94,6 +94,19 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
     .describe("writeConsole", "Send input to a console", NO_CONTENT)
     .handle(async (request, reply) => {
       await consoles.write(...sessionOf(request), request.body.data);
+      return reply.code(204).send();
+    });
+
+  route("POST /consoles/:session/bytes", {
+    ...IN_SESSION,
+    takesBytes: true,
+    bodyLimit: SESSION_INPUT_BYTES_MAX,
+  })
+    .describe("writeConsoleBytes", "Send a large input to a console", NO_CONTENT)
+    .about(`The body is the input itself, not JSON, and has at most ${SESSION_INPUT_BYTES_MAX / 1024} KiB.`)
+    .handle(async (request, reply) => {
+      const { body }: { body: unknown } = request;
+      await consoles.write(...sessionOf(request), Buffer.isBuffer(body) ? body.toString("base64") : "");
       return reply.code(204).send();
     });
 

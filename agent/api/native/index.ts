@@ -47,6 +47,8 @@ import { statusRoutes } from "./agent-status.ts";
 import { tokenRoutes } from "./join-tokens.ts";
 import { usageRoutes } from "./instance-usage.ts";
 import { userRoutes } from "./users.ts";
+import { volumeRoutes } from "./volumes.ts";
+import { volumeTransferRoutes } from "./volume-transfers.ts";
 import { secretRoutes } from "./secrets.ts";
 import { siteCertificateRoutes } from "./site-certificates.ts";
 import { imageRoutes } from "./images.ts";
@@ -120,6 +122,8 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(retainedFileRoutes, options);
   await app.register(scalingGroupRoutes, options);
   await app.register(taskRoutes, options);
+  await app.register(volumeRoutes, options);
+  await app.register(volumeTransferRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);
   await app.register(metricHistoryRoutes, options);

@@ -32,6 +32,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
+import { mountsOf } from "./volume-view.ts";
 import { defineRoutes, orDeployer, READ_CLUSTER, WRITE } from "./route-access.ts";
 import { chooseFromAllHosts, warningsOf, type Chosen } from "./backup-lookup.ts";
 import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
@@ -233,11 +234,13 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
   const { disks, nics, replica, env = {}, tags } = instance;
   const { cipher } = queries.logins;
   const { end } = view.report ?? {};
+  const volumes = mountsOf(instance);
   return {
     ...toSummary(queries, view, scalingGroupNames(queries)),
     problem: problemOf(queries.registry, view),
     disks_mb: disks.map(({ size }) => size),
     disk_template: instance.diskTemplate,
+    ...(volumes.length > 0 && { volumes }),
     replica: replica
       ? {
           host: queries.registry.members.get(replica.host)?.name ?? null,

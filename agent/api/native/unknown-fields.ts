@@ -34,7 +34,7 @@ export function refuseUnknownFields(app: FastifyInstance): void {
       querystring: query
         ? closed({ ...query, properties: { ...common.properties, ...query.properties } })
         : common,
-      ...(!isRead && { body: body ? closed(body) : NO_BODY }),
+      ...(!isRead && !route.config?.takesBytes && { body: body ? closed(body) : NO_BODY }),
     };
   });
 }

@@ -140,7 +140,9 @@ function request(
   body: unknown,
   { timeoutMs, ifMatch, headers }: CallOptions & { readonly timeoutMs: number },
 ): Promise<IncomingMessage> {
-  const payload = body === undefined ? null : Buffer.from(JSON.stringify(body));
+  const payload =
+    body === undefined ? null : Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body));
+  const type = Buffer.isBuffer(body) ? "application/octet-stream" : "application/json";
   const unixPath = url.startsWith("unix:") ? url.slice("unix:".length) : null;
   if (unixPath === null && !isWebAddress(url)) {
     throw new CliError(
@@ -153,7 +155,7 @@ function request(
     headers: {
       accept: "application/json",
       ...headers,
-      ...(payload === null ? {} : { "content-type": "application/json", "content-length": payload.length }),
+      ...(payload === null ? {} : { "content-type": type, "content-length": payload.length }),
       ...(token !== undefined && { authorization: `Bearer ${token}` }),
       ...(credentials === null ? {} : { authorization: basic(credentials) }),
       ...(acceptedLosses !== undefined && { [ACCEPTED_LOSSES_HEADER]: acceptedLosses }),

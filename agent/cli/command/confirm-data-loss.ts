@@ -43,6 +43,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
     images: ["remove"],
     secrets: ["remove"],
     tasks: ["delete"],
+    volumes: ["move", "delete", "import"],
     sharding: ["drain"],
     topology: ["apply", "rollback"],
   }).flatMap(([group, names]) => names.map((name) => [group, name])),

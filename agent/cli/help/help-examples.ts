@@ -157,6 +157,14 @@ muster ca cancel
 muster ca renew
 muster ca set ca.pem ca-key.pem
 muster ca extend
+muster volumes list
+muster volumes show uploads
+muster volumes create uploads --size 20G
+muster volumes grow uploads 40G
+muster volumes move uploads --to host-2
+muster volumes delete uploads --force
+muster volumes import uploads /var/lib/docker/volumes/shop_uploads/_data
+muster volumes export uploads uploads.tar
 muster networks list
 muster networks create lan 10.1.0.0/24 --gateway 10.1.0.1
 muster networks connect lan --bridge br0

@@ -19,6 +19,7 @@ export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
     "databases",
     "instances",
     "scaling-groups",
+    "volumes",
     "tasks",
     "run",
     "logs",

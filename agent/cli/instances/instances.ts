@@ -19,6 +19,7 @@ import { imageName } from "#agent/cli/images/images.ts";
 import { bytes, table, keyValueTable } from "#agent/cli/output/format-table.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
 import { GanetiObjects } from "#shared/contract/ganeti-responses.ts";
+import { describeMount } from "#shared/contract/volume-words.ts";
 import { DISK_TEMPLATE_NAMES, type Usage, type UsageOfInstance } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { forcedIf, nativeRequest, type BodyOf } from "#shared/contract/native-request.ts";
@@ -360,6 +361,7 @@ function instanceTable(one: InstanceDetail, usageReport: UsageOfInstance | null)
     ...ifSet("CPU model", one.cpu_model),
     ["disks", one.disks_mb.map((size) => bytes(size * MIB)).join(", ") || "-"],
     ["disk template", one.disk_template],
+    ...ifSet("volumes", one.volumes?.map((mount) => describeMount(mount.volume, mount)).join(", ") ?? null),
     ...ifSet(
       "replica",
       replica &&

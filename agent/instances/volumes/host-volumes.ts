@@ -1,15 +1,20 @@
+import type { Duplex } from "node:stream";
+
+import type { ToolShells } from "#agent/instances/drivers/container/tool-shells.ts";
 import type { InstancePortAllocator } from "#agent/instances/drivers/port-allocator.ts";
 import { isPlainUuid } from "#agent/instances/path-component-validation.ts";
 import type { ReplicaStore } from "#agent/instances/replication/secondary.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import type { VolumeTransferKind } from "#agent/ports/instances.ts";
 import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
 import type { VolumeMount } from "#agent/ports/privileged.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
 import { replicaHostOf } from "#shared/instances/volumes/replica-host.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { namedMountsIn } from "#shared/model/volume-mounts.ts";
@@ -29,6 +34,7 @@ import { Handovers } from "./handovers.ts";
 import { HostDowntimes } from "./host-downtimes.ts";
 import { LocalVolume } from "./local-volume.ts";
 import { commit, seenOf } from "./mirror.ts";
+import type { Demands } from "./owned-volume.ts";
 import { meshReplicaLink } from "./replica-link.ts";
 import { ReplicationTools } from "./replication-tools.ts";
 import { Takeovers } from "./takeovers.ts";
@@ -36,6 +42,7 @@ import { VolumeFiles } from "./volume-files.ts";
 import { serveVolumeReplicas } from "./volume-replicas.ts";
 import type { VolumeRoot } from "./volume-root.ts";
 import { volumeTasks } from "./volume-tasks.ts";
+import { VolumeTransfers } from "./volume-transfers.ts";
 
 const WATCH_MS = { busy: 250, idle: 2000, unused: 600_000 };
 const STOP_POLL_MS = 20;
@@ -58,6 +65,7 @@ interface Deps {
   readonly storage: InstanceStorage;
   readonly ports: InstancePortAllocator;
   readonly root: VolumeRoot;
+  readonly shells: ToolShells;
   readonly users: VolumeUsers;
   /** Called when `report` changes. */
   readonly onChange: () => void;
@@ -79,6 +87,7 @@ export class HostVolumes implements AsyncDisposable {
   readonly #tools = new ReplicationTools();
   readonly #downtimes: HostDowntimes;
   readonly #handovers: Handovers;
+  readonly #transfers: VolumeTransfers;
   readonly #watching: Loop;
   readonly #stack = new DisposableStack();
 
@@ -91,6 +100,7 @@ export class HostVolumes implements AsyncDisposable {
       runExclusive: (uuid, work) => users.runExclusive(uuid, work),
     }));
     this.#downtimes = new HostDowntimes(deps);
+    this.#transfers = new VolumeTransfers(deps);
     const common = {
       ...deps,
       self: transport.self,
@@ -122,7 +132,8 @@ export class HostVolumes implements AsyncDisposable {
   }
 
   async start(): Promise<void> {
-    const { registry, membership, onChange } = this.#deps;
+    const { registry, membership, shells, log, onChange } = this.#deps;
+    shells.clear().catch((err: unknown) => log.warn({ err }, "failed to remove an interrupted transfer"));
     this.#stack.use(await this.#tools.watch(onChange));
     for (const id of await this.#files.list()) this.#volumeOf(id);
     const wakeAll = (): void => this.#wake(registry.state.volumes.keys(), this.#volumes.keys());
@@ -153,18 +164,8 @@ export class HostVolumes implements AsyncDisposable {
   /** Has a container's volumes served, and wakes its instance once they are. Throws if one cannot be. */
   attach(instance: Pick<Instance, "uuid" | "mounts" | "disks">): Attachment {
     const { state } = this.#deps.registry;
-    const awaited = volumesOf(state, instance).filter(({ id }) => {
-      const { reconciler, isReady } = this.#volumeOf(id);
-      reconciler.owned.demand();
-      if (!isReady) reconciler.wake();
-      return !isReady;
-    });
-    for (const volume of awaited) {
-      const { failure } = this.#volumeOf(volume.id).reconciler;
-      if (failure?.isDelay === false)
-        throw new Error(`the volume ${labelOf(state, volume)} cannot be used: ${failure.why}`);
-    }
-    if (awaited[0] !== undefined) return { waitsFor: labelOf(state, awaited[0]) };
+    const [awaited] = this.#require(volumesOf(state, instance));
+    if (awaited !== undefined) return { waitsFor: labelOf(state, awaited) };
     const deviceOf = (volume: Volume | undefined): string => this.#volumeOf(volume?.id ?? "").path.name;
     const own = ownVolumesOf(state, instance.uuid).flatMap((volume) => {
       const path = instance.disks.find(({ uuid }) => uuid === volume.of?.disk)?.mount;
@@ -179,6 +180,28 @@ export class HostVolumes implements AsyncDisposable {
       }),
     );
     return { mounts: [...own, ...named] };
+  }
+
+  /** Starts an import or an export of one of this host's volumes, and returns the connection for its session. */
+  transfer(id: string, kind: VolumeTransferKind): Duplex {
+    const { registry, transport } = this.#deps;
+    const volume = registry.state.volumes.get(id);
+    const refusal = (reason: string) =>
+      new AppError("change_refused", { what: "transfer the volume", reason });
+    if (volume?.host !== transport.self) throw refusal("it has moved to another host");
+    const { reconciler, path } = this.#volumeOf(id);
+    if (reconciler.owned.mode === "plain" && path.setup === null)
+      throw refusal("its instance has run since before the upgrade; restart it first");
+    return this.#transfers.open(id, kind, {
+      attach: () => (this.#require([volume]).length === 0 ? path.name : null),
+      holdUsers: (signal) => this.#holdUsers(volume, signal),
+      whyWithdrawn: () => {
+        const term = registry.state.volumes.get(id)?.term;
+        const { isLeaving, isSuspended } = this.#demandsOf(volume);
+        if (term === undefined || isSuspended) return "the volume is being deleted or restored";
+        return isLeaving || term !== volume.term ? "the volume is moving to another host" : null;
+      },
+    });
   }
 
   /** Leaves a stopped instance's own volumes alone until the result is disposed, and has their replicas rebuilt. */
@@ -212,7 +235,36 @@ export class HostVolumes implements AsyncDisposable {
   /** Leaves the volumes served. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stack.dispose();
+    await this.#transfers[Symbol.asyncDispose]();
     await Promise.all([...this.#volumes.values()].map((one) => one[Symbol.asyncDispose]()));
+  }
+
+  /** Has volumes served, and returns those that are not yet. Throws if one cannot be. */
+  #require(volumes: readonly Volume[]): Volume[] {
+    const awaited = volumes.filter(({ id }) => {
+      const { reconciler, isReady } = this.#volumeOf(id);
+      reconciler.owned.demand();
+      if (!isReady) reconciler.wake();
+      return !isReady;
+    });
+    for (const volume of awaited) {
+      const { failure } = this.#volumeOf(volume.id).reconciler;
+      if (failure?.isDelay === false)
+        throw new Error(
+          `the volume ${labelOf(this.#deps.registry.state, volume)} cannot be used: ${failure.why}`,
+        );
+    }
+    return awaited;
+  }
+
+  #demandsOf({ id, of }: Volume): Demands {
+    return {
+      isLeaving: this.#handovers.isLeaving(id),
+      isSuspended:
+        of !== undefined &&
+        (this.#deps.registry.state.instances.get(of.instance)?.deleting ??
+          this.#suspended.values().some(({ uuid }) => uuid === of.instance)),
+    };
   }
 
   #wake(...lists: readonly Iterable<string>[]): void {
@@ -268,17 +320,12 @@ export class HostVolumes implements AsyncDisposable {
         canReplicate: () => this.#tools.whyMissing === null,
         isUp: (peer) => this.#downtimes.downMs(peer) === null,
         replicaHostOf: (volume) => this.#replicaHostOf(volume),
-        demandsOf: ({ of }) => ({
-          isLeaving: this.#handovers.isLeaving(id),
-          isSuspended:
-            of !== undefined &&
-            (registry.state.instances.get(of.instance)?.deleting ??
-              this.#suspended.values().some(({ uuid }) => uuid === of.instance)),
-        }),
+        demandsOf: (volume) => this.#demandsOf(volume),
         hasRunningUser: async (volume) =>
           (await Promise.all(uuidsOf(volume).map((uuid) => users.isRunning(uuid)))).includes(true),
-        killUsers: async (volume) =>
-          void (await Promise.allSettled(uuidsOf(volume).map((uuid) => users.kill(uuid)))),
+        killUsers: async (volume) => {
+          await Promise.allSettled(uuidsOf(volume).map((uuid) => users.kill(uuid)));
+        },
         holdUsers: (volume, signal) => this.#holdUsers(volume, signal),
         wakeUsers: (volume) => uuidsOf(volume).forEach((uuid) => users.wake(uuid)),
         onChange: () => {

@@ -130,6 +130,7 @@ export const INSTANCE_ROUTES = {
     response: { 200: ConsolePiece },
   },
   "POST /consoles/:session": { params: SessionParams, body: ConsoleInput },
+  "POST /consoles/:session/bytes": { params: SessionParams },
   "DELETE /consoles/:session": { params: SessionParams },
   "GET /images": { response: { 200: ImageList } },
   "POST /images": { body: NewImage, response: { 200: Image } },

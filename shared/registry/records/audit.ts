@@ -10,6 +10,8 @@ export const AUDIT_EVENTS = [
   "leader.transfer",
   "secret.read",
   "login.refused",
+  "volume.import",
+  "volume.export",
 ] as const;
 export type AuditEvent = (typeof AUDIT_EVENTS)[number];
 export const AUDIT_OBJECTS_MAX = 4;

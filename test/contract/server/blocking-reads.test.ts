@@ -58,6 +58,7 @@ const CHANGES = {
   },
   services: { type: "servicecluster.disable", id: 1, reason: null },
   instance: { type: "instance.change", uuid: "i-1", auto_balance: false },
+  volume: { type: "volume.change", id: "v-1", size: 128 },
   network: { type: "network.update", uuid: "net-1", gateway: "10.0.0.1" },
   filter: { type: "job_filter.set", uuid: FILTER, priority: 1, predicates: MATCH_NO_JOBS, action: "pause" },
   profile: { type: "profile.update", id: "profile-1", metadata: { changed: "yes" } },
@@ -124,6 +125,11 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/muster/v1/tasks/:task": { path: "/muster/v1/tasks/job", woken: [] },
   "/muster/v1/runs/:run": { path: "/muster/v1/runs/1", woken: [] },
   "/muster/v1/networks": { path: "/muster/v1/networks", woken: ["network", "group", "instance"] },
+  "/muster/v1/volumes": { path: "/muster/v1/volumes", woken: ["volume", "instance", "member"] },
+  "/muster/v1/volumes/:volume": {
+    path: "/muster/v1/volumes/uploads",
+    woken: ["volume", "instance", "member"],
+  },
   "/muster/v1/tags": { path: "/muster/v1/tags", woken: INSTANCE_CHANGES },
   "/muster/v1/users": { path: "/muster/v1/users", woken: ["user"] },
   "/2/filters": { path: "/2/filters", woken: ["filter"] },
@@ -317,6 +323,15 @@ async function populate(): Promise<void> {
   const host = api.registry.state.members.keys().next().value ?? "";
   const instance = { ...makeInstanceSpec(1), nics: [], host, memory_room: 8192 };
   await change({ type: "instance.create", ...instance });
+  await change({
+    type: "volume.create",
+    id: "v-1",
+    name: "uploads",
+    size: 64,
+    grows: false,
+    replicas: 2,
+    host,
+  });
   await change({ type: "network.create", uuid: "net-1", name: "lan", subnet: "10.0.0.0/24" });
   await change({ ...CHANGES.filter, priority: 0 });
   const by = "admin";

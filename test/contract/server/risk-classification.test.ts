@@ -29,6 +29,7 @@ const HARMLESS = [
      POST /images, PUT /image-files/:checksum, PUT /secrets/:name,
      POST /instances, POST /instances/:instance/start, POST /instances/:instance/grow,
      POST /instance-imports, POST /instances/:instance/rename, PUT /hosts/:name/role, POST /tags/add, POST /tags/remove,
+     POST /volumes, POST /volumes/:volume/grow, POST /volumes/:volume/export, POST /consoles/:session/bytes,
      POST /networks, DELETE /networks/:network, PUT /networks/:network/groups/:group, DELETE /networks/:network/groups/:group,
      POST /instances/:instance/console, POST /instances/:instance/exec, POST /consoles/:session, DELETE /consoles/:session`,
   ),

@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } fr
 
 import { MeshConsoles } from "#agent/instances/console-relay.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { GanetiCluster } from "#test/contract/ganeti/ganeti-fixture.ts";
@@ -120,6 +121,35 @@ test("the databases page shows shards, routers and vshard's alerts, and follows 
   ])
     await page.getByText(text).waitFor();
   await auditPage(page, "sharding");
+});
+
+test("the volumes page follows the state of each volume", async () => {
+  const { registry } = cluster.api;
+  const submit = (command: Command) => registry.submit(command, { by: "agent" });
+  const host = SELF_PEER;
+  for (const [name, replicas] of [
+    ["uploads", 2],
+    ["cache", 1],
+  ] as const) {
+    await submit({
+      type: "volume.create",
+      id: name,
+      name,
+      size: 2048,
+      grows: replicas === 2,
+      replicas,
+      host,
+    });
+    await submit({ type: "volume.made", id: name, host });
+  }
+  await submit({ type: "volume.mirror", id: "uploads", host, epoch: 0, to: "12D3KooWnode2" });
+  page = await logIn("admin", "secret");
+  await page.getByRole("navigation").getByRole("link", { name: "Volumes" }).click();
+  for (const text of ["Resyncing", "One copy"]) await page.getByText(text, { exact: true }).waitFor();
+  const epoch = registry.state.volumes.get("uploads")?.replica?.epoch ?? 0;
+  await submit({ type: "volume.caught_up", id: "uploads", host, epoch, state: "equal" });
+  await page.getByText("Two copies", { exact: true }).waitFor();
+  await auditPage(page, "volumes");
 });
 
 describe("an issue's remedy", () => {

@@ -71,6 +71,7 @@ In an error response, \`error.code\` is a stable name such as \`member_not_found
       "Programs, containers and VMs, with their resource usage and consoles. Console data is base64-encoded.",
     Networks: "The subnets that instances get addresses from.",
     "Scaling groups": "Groups of identical instances. The Senlin API calls them clusters.",
+    Volumes: "The file systems in which containers keep their data.",
     Tasks: "Commands that run on a schedule or on request, and their runs.",
     "Certificates of sites": "The certificates with which load balancers serve HTTPS.",
     "Images and secrets": "What instances run, and the passwords and keys that they get.",

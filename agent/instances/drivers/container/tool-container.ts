@@ -4,7 +4,7 @@ import { basename, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Runner } from "#agent/instances/drivers/driver-interface.ts";
-import type { Container } from "#agent/ports/privileged.ts";
+import type { Container, VolumeMount } from "#agent/ports/privileged.ts";
 import { waitForLoopRelease } from "./ext4-disks.ts";
 
 const POLL_INTERVAL_MS = 20;
@@ -17,6 +17,7 @@ export interface ToolRun {
   readonly disks: readonly string[];
   readonly command: readonly [string, ...string[]];
   readonly imageDirectory?: string;
+  readonly mounts?: readonly VolumeMount[];
 }
 
 /** Ends what an earlier `runToolContainer` in this directory has left, also one of a killed agent. */
@@ -37,12 +38,19 @@ export const toolDisk = (directory: string, name: string): string =>
  */
 export async function runToolContainer(
   runner: Runner,
-  { runtime, directory, disks, command, imageDirectory }: ToolRun,
+  { runtime, directory, disks, command, imageDirectory, mounts }: ToolRun,
   signal: AbortSignal,
 ): Promise<string | null> {
   const [uuid, home] = [basename(directory), join(directory, "home")];
   const network = { hostname: "tool", cards: [], nameServers: [] };
-  const container: Container = { runtime, disks, ...network, untilS: null, root: "tools" };
+  const container: Container = {
+    runtime,
+    disks,
+    ...network,
+    untilS: null,
+    root: "tools",
+    ...(mounts && { mounts }),
+  };
   const desired = {
     uuid,
     name: uuid,
