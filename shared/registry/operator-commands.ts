@@ -24,6 +24,7 @@ const VERBS: Readonly<Record<string, string>> = {
   servicecluster: "report enable disable set",
   sharding: "set bootstrap bootstrapped change",
   tags: "add remove",
+  volume: "change move switch",
   zone: "create rename delete",
   zones: "set_weights",
 };

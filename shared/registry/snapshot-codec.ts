@@ -240,8 +240,11 @@ export function decodeState(text: string): RegistryState {
 
 export function* decodeInSteps(text: string): Steps<RegistryState> {
   const value = yield* parseJson(text);
-  if (levelOf(value) < SUPPORTED_LEVEL)
-    return { ...emptyState(), ...(yield* frozenRules().decodeInSteps(text)) };
+  if (levelOf(value) < SUPPORTED_LEVEL) {
+    // The frozen rules lack the tables that were added since.
+    const [empty, frozen] = [emptyState(), yield* frozenRules().decodeInSteps(text)];
+    return { ...empty, ...frozen, topicVersions: { ...empty.topicVersions, ...frozen.topicVersions } };
+  }
   const snapshot = value as Record<string, unknown>;
   const { versions, ...head } = snapshot;
   if (!HEAD.Check(head)) throw corruptionError(HEAD, head, "");

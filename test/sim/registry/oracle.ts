@@ -1087,6 +1087,17 @@ export class RegistryOracle {
       case "run.start":
       case "run.end":
         throw new Error("it is checked in test/sim/tasks/");
+      case "volume.create":
+      case "volume.change":
+      case "volume.made":
+      case "volume.delete":
+      case "volume.mirror":
+      case "volume.behind":
+      case "volume.caught_up":
+      case "volume.resume":
+      case "volume.move":
+      case "volume.switch":
+        throw new Error("it is checked in volumes.test.ts");
       case "rehearsal.start":
         throw new Error("it is checked in held-workloads.test.ts");
       case "user.declare":

@@ -44,7 +44,7 @@ describe("the hash of a state", () => {
     const log = populatedLog();
     log.must({ type: "node.update", uuid: "uuid-1", cfg: { z: "ü 𝄞 \ud834", a: [1.5, { c: null, b: -0 }] } });
     log.must({ type: "node.update", uuid: "uuid-1", user: "u", repl_user: "r" });
-    expect(stateHash(log.state)).toBe("d0ef1b89d96df5be");
+    expect(stateHash(log.state)).toBe("7079ebb56c92757e");
   });
 
   test("changes with every entry, including rejected ones", () => {
