@@ -20,6 +20,7 @@ import { commit } from "./mirror.ts";
 import type { VolumeReconciler } from "./volume-reconciler.ts";
 
 const POLL_MS = 25;
+const RETRY_MS = 1000;
 /** Bounds the failures that are kept for the jobs that have asked for the moves. */
 const FAILURES_MAX = 256;
 
@@ -67,22 +68,23 @@ export class Handovers {
       if (set.volumes.some(({ id }) => this.#busy.has(id))) continue;
       const [standby, moving] = [standbyOf(set), set.volumes.find(({ next }) => next !== null)];
       if (set.volumes.some(isFaulty) && standby !== null && downMs(standby) === null)
-        this.#run(set, () => this.#failOver(set, standby));
-      else if (moving?.next) this.#run(set, this.#move.bind(this, moving, moving.next, signal));
+        void this.#run(set, () => this.#failOver(set, standby), signal);
+      else if (moving?.next) void this.#run(set, this.#move.bind(this, moving, moving.next, signal), signal);
     }
   }
 
-  #run({ volumes }: VolumeSet, work: () => Promise<void>): void {
-    const ids = volumes.map(({ id }) => id);
-    for (const id of ids) this.#busy.add(id);
-    void work()
-      .catch(
-        (err: unknown) =>
-          err instanceof Superseded || this.#deps.log.warn({ err }, "failed to hand over a volume"),
-      )
-      .finally(() => {
-        for (const id of ids) for (const marks of [this.#busy, this.#leaving]) marks.delete(id);
-      });
+  async #run({ volumes }: VolumeSet, work: () => Promise<void>, signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#deps;
+    for (const { id } of volumes) this.#busy.add(id);
+    try {
+      await work();
+    } catch (error) {
+      if (error instanceof Superseded || signal.aborted) return;
+      log.warn({ err: error }, "failed to hand over a volume");
+      await clock.sleep(RETRY_MS, signal).catch(() => undefined);
+    } finally {
+      for (const { id } of volumes) this.#busy.delete(id);
+    }
   }
 
   /** The registry's order makes this safe, so the users are killed only once it is done. */
@@ -96,48 +98,58 @@ export class Handovers {
     await commit(registry, { type: "volume.switch", id: volume.id, term: volume.term, to, rebuilds: true });
   }
 
+  /** Cancels the move if it fails. */
   async #move(volume: Volume, to: MemberId, signal: AbortSignal): Promise<void> {
-    const { registry, reconcilerOf, holdUsers } = this.#deps;
-    const { id, term } = volume;
-    const isSynced = (one: Volume): boolean => one.made && isInSyncOn(one, to);
-    // A volume that was added to the set meanwhile moves too.
-    await commit(registry, { type: "volume.move", id, to });
-    for (const one of volumeSetOf(registry.state, volume).volumes) {
+    const { registry, reconcilerOf } = this.#deps;
+    const [{ id, term }, { volumes }] = [volume, volumeSetOf(registry.state, volume)];
+    for (const one of volumes) {
       this.#failures.delete(one.id);
       reconcilerOf(one.id).owned.resyncs.forget(to);
     }
     try {
-      // The users run for as long as the copies can be made beside them. A move would end a run.
-      const { volumes } = await this.#until(
-        volume,
-        to,
-        signal,
-        (set) =>
-          set.volumes.every((one) => isSynced(one) || reconcilerOf(one.id).owned.mode === "plain") &&
-          !set.users.some((one) => hasOneOffStarted(one) && !one.deleting),
-      );
-      for (const one of volumes) this.#leaving.add(one.id);
-      using held = new DisposableStack();
-      const holds = await Promise.allSettled(
-        volumes.map(async (one) => held.use(await holdUsers(one, signal))),
-      );
-      for (const hold of holds) if (hold.status === "rejected") throw hold.reason;
-      await this.#until(volume, to, signal, (set) => {
-        if (set.volumes.some((one) => !this.#leaving.has(one.id))) throw new Superseded();
-        for (const one of set.volumes) reconcilerOf(one.id).wake();
-        return set.volumes.every((one) => isSynced(one) && reconcilerOf(one.id).owned.mode === "idle");
-      });
-      // The step that has stopped a volume also records that its copies are equal.
-      for (const one of volumes) await reconcilerOf(one.id).runExclusive(() => Promise.resolve());
-      await commit(registry, { type: "volume.switch", id, term, to });
+      // A volume that was added to the set meanwhile moves too.
+      if (volumes.some(({ next }) => next !== to))
+        await commit(registry, { type: "volume.move", id, term, to });
+      await this.#handOver(volume, to, signal);
     } catch (error) {
       if (error instanceof Superseded || signal.aborted) throw error;
       if (this.#failures.size >= FAILURES_MAX) this.#failures.clear();
-      for (const one of volumeSetOf(registry.state, volume).volumes)
-        this.#failures.set(one.id, errorMessage(error));
-      await commit(registry, { type: "volume.move", id, to: null });
+      for (const one of volumes) this.#failures.set(one.id, errorMessage(error));
+      if (registry.state.volumes.get(id)?.next === to)
+        await commit(registry, { type: "volume.move", id, term, to: null });
       throw error;
     }
+  }
+
+  async #handOver(volume: Volume, to: MemberId, signal: AbortSignal): Promise<void> {
+    const { registry, reconcilerOf, holdUsers } = this.#deps;
+    const isSynced = (one: Volume): boolean => one.made && isInSyncOn(one, to);
+    // The users run for as long as the copies can be made beside them. A move would end a run.
+    const { volumes } = await this.#until(
+      volume,
+      to,
+      signal,
+      (set) =>
+        set.volumes.every((one) => isSynced(one) || reconcilerOf(one.id).owned.mode === "plain") &&
+        !set.users.some((one) => hasOneOffStarted(one) && !one.deleting),
+    );
+    using held = new DisposableStack();
+    for (const { id } of volumes) this.#leaving.add(held.adopt(id, () => void this.#leaving.delete(id)));
+    const holds = await Promise.allSettled(
+      volumes.map(async (one) => held.use(await holdUsers(one, signal))),
+    );
+    for (const hold of holds) if (hold.status === "rejected") throw hold.reason;
+    await this.#until(volume, to, signal, (set) => {
+      if (set.volumes.some((one) => !this.#leaving.has(one.id))) throw new Superseded();
+      const served = set.volumes
+        .map(({ id }) => reconcilerOf(id))
+        .filter(({ owned }) => owned.mode !== "idle");
+      for (const reconciler of served) reconciler.wake();
+      return served.length === 0 && set.volumes.every(isSynced);
+    });
+    // The step that has stopped a volume also records that its copies are equal.
+    for (const one of volumes) await reconcilerOf(one.id).runExclusive(() => Promise.resolve());
+    await commit(registry, { type: "volume.switch", id: volume.id, term: volume.term, to });
   }
 
   /** Waits until a moving set is ready. Rejects if its target is lost, or cannot be brought up to date. */

@@ -1,4 +1,5 @@
 import type { Guest, Progress } from "#agent/instances/replication/resync.ts";
+import { HostDelay } from "#agent/lib/host-delay.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -19,10 +20,11 @@ export interface MirrorDeps {
   readonly newKey: () => string;
 }
 
-/** Rejects if the registry refuses the command. */
-export async function commit(registry: Pick<Registry, "submit">, command: Command): Promise<void> {
-  const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
+/** Returns the command's log index. Rejects if the registry refuses it. */
+export async function commit(registry: Pick<Registry, "submit">, command: Command): Promise<number> {
+  const { index, result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
   if (!result.ok) throw AppError.of(result.refusal);
+  return index;
 }
 
 /** The part of a command that makes it apply only to the volume as the owner has seen it. */
@@ -35,6 +37,8 @@ export const seenOf = ({ id, host, replica }: Volume) => ({ id, host, epoch: rep
  */
 export class Mirror {
   readonly #deps: MirrorDeps;
+  /** The setup of a `detach` that has not completed. */
+  #detaching: Setup | undefined;
 
   constructor(deps: MirrorDeps) {
     this.#deps = deps;
@@ -50,13 +54,23 @@ export class Mirror {
     return this.isAttached(volume) && volume.replica?.state !== "behind";
   }
 
+  /** Whether `detach` has failed halfway, which may hold all writes until it is repeated. */
+  get isHalfDetached(): boolean {
+    return this.#deps.path.setup === this.#detaching;
+  }
+
+  /**
+   * Gives the replica a new epoch for a resync, and returns the record with it. An earlier attempt's requests and its
+   * `volume.caught_up` may still be under way, and must not take effect while this one rewrites the replica.
+   */
+  renew(volume: Volume): Promise<Volume> {
+    return this.#commitEpoch("volume.behind", volume);
+  }
+
   /** Starts to serve equal copies, or this one alone if the replica's host does not take part. */
   async resume(volume: Volume, signal: AbortSignal): Promise<void> {
-    const { registry, path, file, link, newKey } = this.#deps;
-    await commit(registry, { type: "volume.resume", ...seenOf(volume) });
-    const resumed = registry.state.volumes.get(volume.id);
-    if (resumed?.term !== volume.term || resumed.replica?.state !== "mirrored")
-      throw new Error("the volume has changed meanwhile");
+    const { path, file, link, newKey } = this.#deps;
+    const resumed = await this.#commitEpoch("volume.resume", volume);
     await file.claim(resumed);
     await file.prepare(resumed);
     const key = newKey();
@@ -83,7 +97,8 @@ export class Mirror {
     const tracksChanges = this.isInSync(volume);
     await commit(registry, { type: "volume.behind", ...seenOf(volume) });
     if (path.setup?.size !== volume.size) await file.prepare(volume);
-    await path.replace({ mode: "alone", size: volume.size, tracksChanges });
+    await path.replace((this.#detaching = { mode: "alone", size: volume.size, tracksChanges }));
+    this.#detaching = undefined;
   }
 
   /** Stops serving a volume that nothing has mounted. If no write was in flight, the copies need no comparison. */
@@ -98,7 +113,7 @@ export class Mirror {
       await commit(registry, { type: "volume.caught_up", ...seenOf(volume), state: "equal" });
   }
 
-  /** Brings a replica that is behind up to date, while the volume is served alone or not at all. */
+  /** Brings a renewed replica up to date, while the volume is served alone or not at all. */
   async resync(volume: Volume, progress: Progress, signal: AbortSignal): Promise<void> {
     const { registry, path, file, link, newKey, log } = this.#deps;
     const key = path.setup === null ? null : newKey();
@@ -120,6 +135,14 @@ export class Mirror {
       { compared_mib: mib(progress.compared), sent_mib: mib(progress.sent) },
       "a volume's replica caught up",
     );
+  }
+
+  async #commitEpoch(type: "volume.behind" | "volume.resume", volume: Volume): Promise<Volume> {
+    const { registry } = this.#deps;
+    const epoch = await commit(registry, { type, ...seenOf(volume) });
+    const current = registry.state.volumes.get(volume.id);
+    if (current?.replica?.epoch !== epoch) throw new HostDelay("the volume has changed meanwhile");
+    return current;
   }
 
   /** The record of changes ends with the daemon that has kept it, so no write may come between the two. */

@@ -1,3 +1,4 @@
+import { HostDelay } from "#agent/lib/host-delay.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
@@ -11,7 +12,7 @@ const LINGER_MS = 30_000;
 /** A volume with less data than this gets its replica before its users start, if that takes no longer than this. */
 const EARLY_REPLICA = { mib: 256, ms: 10_000 };
 /** After this many failed starts in a row, the volume is served without the programs that replicate. */
-const STARTS_MAX = 3;
+const STARTS_MAX = 5;
 
 export interface OwnerDeps extends MirrorDeps {
   readonly clock: Clock;
@@ -74,7 +75,9 @@ export class OwnedVolume {
   /** Takes the next step, and returns the time until the one after it. */
   async step(volume: Volume, demands: Demands, signal: AbortSignal): Promise<number> {
     const { path, clock } = this.#deps;
-    if (path.setup !== null && (path.setup.mode === "replica" || !path.isAlive())) await this.abort(volume);
+    // An own volume's record that is not made yet has replaced the one under which the file is served.
+    if (path.setup !== null && (path.setup.mode === "replica" || !volume.made || !path.isAlive()))
+      await this.abort(volume);
     if (path.isMounted()) this.#usedMs = clock.monotonicMs();
     const isNeeded =
       !demands.isSuspended && !demands.isLeaving && clock.monotonicMs() - this.#usedMs < LINGER_MS;
@@ -110,27 +113,31 @@ export class OwnedVolume {
     if (setup === null || setup.mode === "plain") return WAIT_MS.busy;
     // A resync may have changed the record and the setup meanwhile.
     if (path.setup !== setup || this.#deps.registry.state.volumes.get(volume.id) !== volume) return 0;
+    // The replica may be the only good copy.
+    if (fault === "own" && this.#mirror.isInSync(volume)) return WAIT_MS.mirrored;
     const resyncing = this.resyncs.volume;
-    const isCurrent = resyncing === null || resyncing.replica?.epoch === volume.replica?.epoch;
     const isMirroring =
       this.#mirror.isInSync(volume) || (this.#mirror.isAttached(volume) && resyncing !== null);
-    if (fault === "replica" || setup.size !== volume.size || (setup.mode === "mirrored" && !isMirroring)) {
-      // The replica may be the only good copy.
-      if (fault === "own" && this.#mirror.isInSync(volume)) return WAIT_MS.mirrored;
-      await this.resyncs.cancel();
-      const current = this.#deps.registry.state.volumes.get(volume.id);
-      if (current?.term !== volume.term) return 0;
-      await this.#mirror.detach(current);
-      if (fault === "replica" && current.replica !== undefined) {
-        this.resyncs.noteLoss(current.replica.host);
-        log.warn({}, "a volume lost its replica and continues with one copy");
-      }
+    const isSound = setup.mode === "mirrored" ? isMirroring : !this.#mirror.isHalfDetached;
+    if (fault === "replica" || setup.size !== volume.size || !isSound) {
+      await this.#detach(volume, fault);
       return 0;
     }
-    if (!isCurrent) await this.resyncs.cancel();
+    if (resyncing !== null && !isSameCopy(resyncing, volume)) await this.resyncs.cancel();
     if (await this.#placeReplica(volume)) return 0;
-    if (setup.mode === "alone") this.#resyncIfBehind(volume);
+    if (setup.mode === "alone") await this.#resyncIfBehind(volume);
     return setup.mode === "mirrored" || resyncing !== null ? WAIT_MS.mirrored : WAIT_MS.busy;
+  }
+
+  async #detach(seen: Volume, fault: Fault | null): Promise<void> {
+    const { registry, log } = this.#deps;
+    await this.resyncs.cancel();
+    const volume = registry.state.volumes.get(seen.id);
+    if (volume?.term !== seen.term) return;
+    await this.#mirror.detach(volume);
+    if (fault !== "replica" || seen.replica === undefined) return;
+    this.resyncs.noteLoss(seen.replica.host);
+    log.warn({}, "a volume lost its replica and continues with one copy");
   }
 
   async #stepStopped(
@@ -165,7 +172,7 @@ export class OwnedVolume {
       await this.#serve(volume, signal);
       return 0;
     }
-    this.#resyncIfBehind(volume);
+    await this.#resyncIfBehind(volume);
     return volume.replica?.state === "behind" || demands.isLeaving ? WAIT_MS.busy : WAIT_MS.idle;
   }
 
@@ -173,6 +180,7 @@ export class OwnedVolume {
   #awaitsReplica({ replica }: Volume, usedMib: number): boolean {
     const { clock, isUp } = this.#deps;
     if (replica?.state !== "behind" || !isUp(replica.host) || usedMib > EARLY_REPLICA.mib) return false;
+    if (this.resyncs.lastErrorWith(replica.host) !== undefined) return false;
     this.#awaitedMs ??= clock.monotonicMs();
     return replica.madeAt !== undefined && clock.monotonicMs() - this.#awaitedMs < EARLY_REPLICA.ms;
   }
@@ -192,10 +200,12 @@ export class OwnedVolume {
       if (this.#failedStarts < STARTS_MAX) this.whyPlain = undefined;
       [this.#failedStarts, this.#awaitedMs] = [0, null];
     } catch (error) {
-      if (isPlain || !(error instanceof StartFailure)) throw error;
-      this.#failedStarts += 1;
+      if (!(error instanceof StartFailure)) throw error;
+      // If the plain file cannot be served either, the programs that replicate were not the cause.
+      this.#failedStarts = isPlain ? 0 : this.#failedStarts + 1;
+      if (isPlain) throw error;
       this.whyPlain = `it cannot be replicated: ${error.message}`;
-      this.#deps.log.warn({ err: error }, "failed to start the programs that replicate a volume");
+      throw new HostDelay(this.whyPlain, { cause: error });
     }
   }
 
@@ -209,9 +219,12 @@ export class OwnedVolume {
     return true;
   }
 
-  #resyncIfBehind(volume: Volume): void {
-    if (volume.replica?.state === "behind" && this.#deps.isUp(volume.replica.host))
-      this.resyncs.startIfDue(volume);
+  async #resyncIfBehind(volume: Volume): Promise<void> {
+    const { registry, isUp } = this.#deps;
+    // A resync may have ended during this step.
+    if (registry.state.volumes.get(volume.id) !== volume) return;
+    if (volume.replica?.state === "behind" && isUp(volume.replica.host))
+      await this.resyncs.startIfDue(volume);
   }
 }
 

@@ -8,8 +8,8 @@ import type { Volume } from "#shared/registry/records/volume.ts";
 import type { Mirror } from "./mirror.ts";
 
 const BACKOFF_MS = { first: 500, most: 30_000 };
-/** After this many failures in a row, another host should get the replica. */
-const ATTEMPTS = 4;
+/** After this many failures in a row, over longer than it takes to notice a reboot, another host should get the replica. */
+const FAILING = { count: 4, ms: 15_000 };
 /** A replica that fails within this time of its resync, as on a full disk, counts as a failed resync. */
 const PROBATION_MS = 60_000;
 /** How long a host stays out of the choice after its attempts. */
@@ -18,7 +18,7 @@ const AVOID_MS = 600_000;
 interface Deps {
   readonly clock: Clock;
   readonly log: Log;
-  readonly mirror: Pick<Mirror, "resync">;
+  readonly mirror: Pick<Mirror, "renew" | "resync">;
   readonly wake: () => void;
 }
 
@@ -29,15 +29,21 @@ interface Running {
   readonly ended: Promise<void>;
 }
 
+/** A series of failures with one host. */
+interface Failures {
+  readonly count: number;
+  readonly firstMs: number;
+  readonly lastMs: number;
+  readonly why: string;
+  /** Set if a resync has succeeded since. */
+  readonly healedMs?: number;
+}
+
 /** Runs one volume's resyncs beside its other work, and remembers with which hosts they fail. */
 export class Resyncs {
   readonly #deps: Deps;
   #running: Running | null = null;
-  #succeededMs = -Infinity;
-  readonly #failures = new Map<
-    MemberId,
-    { readonly count: number; readonly atMs: number; readonly why: string }
-  >();
+  readonly #failures = new Map<MemberId, Failures>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -54,31 +60,30 @@ export class Resyncs {
   }
 
   get failingHosts(): MemberId[] {
-    const sinceMs = this.#deps.clock.monotonicMs() - AVOID_MS;
-    return [...this.#failures].flatMap(([peer, { count, atMs }]) =>
-      count >= ATTEMPTS && atMs > sinceMs ? [peer] : [],
-    );
+    return [...this.#failures.keys()].filter((peer) => {
+      const { count = 0, firstMs = 0, lastMs = 0, healedMs } = this.#recentWith(peer) ?? {};
+      return healedMs === undefined && count >= FAILING.count && lastMs - firstMs >= FAILING.ms;
+    });
   }
 
   lastErrorWith(peer: MemberId): string | undefined {
-    return this.#failures.get(peer)?.why;
+    const { why, healedMs } = this.#recentWith(peer) ?? {};
+    return healedMs === undefined ? why : undefined;
   }
 
-  /** Starts a resync, unless one runs or has just failed. */
-  startIfDue(volume: Volume): void {
+  /** Starts a resync, unless one runs or has just failed. Calls must not overlap. */
+  async startIfDue(seen: Volume): Promise<void> {
     const { clock, mirror, wake } = this.#deps;
-    const peer = volume.replica?.host ?? "";
-    const { count = 0, atMs = -Infinity } = this.#failures.get(peer) ?? {};
-    if (
-      this.#running !== null ||
-      clock.monotonicMs() < atMs + backoffMs(Math.max(0, count - 1), BACKOFF_MS.first, BACKOFF_MS.most)
-    )
-      return;
+    const peer = seen.replica?.host ?? "";
+    const { count = 1, lastMs = -Infinity } = this.#recentWith(peer) ?? {};
+    const dueMs = lastMs + backoffMs(count - 1, BACKOFF_MS.first, BACKOFF_MS.most);
+    if (this.#running !== null || clock.monotonicMs() < dueMs) return;
+    const volume = await mirror.renew(seen);
     const [controller, progress] = [new AbortController(), { all: 0, compared: 0, sent: 0 }];
     const ended = mirror
       .resync(volume, progress, controller.signal)
       .then(
-        () => void (this.#succeededMs = clock.monotonicMs()),
+        () => this.#noteSuccess(peer),
         (error: unknown) => (controller.signal.aborted ? undefined : this.#fail(peer, errorMessage(error))),
       )
       .finally(() => {
@@ -96,20 +101,31 @@ export class Resyncs {
 
   /** Notes that the replica on this host has failed a write, during or after its resync. */
   noteLoss(peer: MemberId): void {
-    const hasWorked = this.#deps.clock.monotonicMs() - this.#succeededMs >= PROBATION_MS;
-    if (hasWorked && this.#succeededMs > (this.#failures.get(peer)?.atMs ?? -Infinity))
-      this.#failures.delete(peer);
-    else this.#fail(peer, "the replica failed a write, or did not respond");
+    this.#fail(peer, "the replica failed a write, or did not respond");
   }
 
   forget(peer: MemberId): void {
     this.#failures.delete(peer);
   }
 
+  #recentWith(peer: MemberId): Failures | undefined {
+    const failures = this.#failures.get(peer);
+    const { lastMs = -Infinity, healedMs } = failures ?? {};
+    const endMs = healedMs === undefined ? lastMs + AVOID_MS : healedMs + PROBATION_MS;
+    return this.#deps.clock.monotonicMs() < endMs ? failures : undefined;
+  }
+
+  #noteSuccess(peer: MemberId): void {
+    const failures = this.#recentWith(peer);
+    if (failures !== undefined)
+      this.#failures.set(peer, { healedMs: this.#deps.clock.monotonicMs(), ...failures });
+  }
+
   #fail(peer: MemberId, why: string): void {
-    const before = this.#failures.get(peer);
-    if (why !== before?.why)
-      this.#deps.log.warn({ reason: why }, "failed to resync a volume's replica; retrying");
-    this.#failures.set(peer, { count: (before?.count ?? 0) + 1, atMs: this.#deps.clock.monotonicMs(), why });
+    const { clock, log } = this.#deps;
+    const lastMs = clock.monotonicMs();
+    const { count = 0, firstMs = lastMs, why: before } = this.#recentWith(peer) ?? {};
+    if (why !== before) log.warn({ reason: why }, "failed to resync a volume's replica; retrying");
+    this.#failures.set(peer, { count: count + 1, firstMs, lastMs, why });
   }
 }

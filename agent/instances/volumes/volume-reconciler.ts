@@ -3,14 +3,19 @@ import PQueue from "p-queue";
 import { Loop } from "#agent/lib/clock/loop.ts";
 import { isHostDelay } from "#agent/lib/host-delay.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { Replica } from "#shared/registry/records/replica.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
 import type { Setup } from "./copy-interface.ts";
+import { commit, seenOf } from "./mirror.ts";
 import { OwnedVolume, type Demands, type OwnerDeps } from "./owned-volume.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
-const WAIT_MS = { retry: 250, standby: 5000, unused: 600_000 };
+const WAIT_MS = { mounted: 250, standby: 5000, unused: 600_000 };
+const BACKOFF_MS = { first: 250, delayed: 1000, most: 5000 };
 
 export interface ReconcilerDeps extends Omit<OwnerDeps, "wake"> {
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
@@ -32,8 +37,7 @@ export class VolumeReconciler implements AsyncDisposable {
   #adopted: Promise<void> | null = null;
   /** Whether the local registry is known to be no older than what an earlier agent has done. */
   #isCurrent = false;
-  /** The owner's term in which the copy is served. */
-  #term: number | null = null;
+  #failedSteps = 0;
   /** Why the last step failed. */
   failure: { readonly why: string; readonly isDelay: boolean } | null = null;
 
@@ -80,49 +84,61 @@ export class VolumeReconciler implements AsyncDisposable {
   }
 
   async #reconcile(signal: AbortSignal): Promise<number> {
-    const { log, onStep } = this.#deps;
-    let waitMs: number | null = WAIT_MS.retry;
+    const { clock, log, onStep } = this.#deps;
     try {
-      waitMs = await this.#enqueue(() => this.#step(signal));
-      this.failure = null;
+      const waitMs = await this.#enqueue(() => this.#step(signal));
+      [this.failure, this.#failedSteps] = [null, 0];
+      onStep({ isGone: waitMs === null && this.#queue.size + this.#queue.pending === 0 });
+      return waitMs ?? WAIT_MS.standby;
     } catch (error) {
       signal.throwIfAborted();
-      const failure = { why: errorMessage(error), isDelay: isHostDelay(error) };
-      if (failure.why === this.failure?.why) waitMs = failure.isDelay ? WAIT_MS.retry : WAIT_MS.standby;
-      else log.warn({ err: error }, "failed to reconcile a volume; retrying");
-      this.failure = failure;
+      // The registry refuses a step's command if the record has changed since the step began.
+      const isDelay = isHostDelay(error) || (error instanceof AppError && error.kind === "change_refused");
+      const why = errorMessage(error);
+      if (why !== this.failure?.why) log.warn({ err: error }, "failed to reconcile a volume; retrying");
+      this.failure = { why, isDelay };
+      onStep({ isGone: false });
+      // A returned delay would not do: a step that commits something and then fails wakes the loop itself.
+      const mostMs = isDelay ? BACKOFF_MS.delayed : BACKOFF_MS.most;
+      await clock.sleep(backoffMs(this.#failedSteps, BACKOFF_MS.first, mostMs), signal);
+      this.#failedSteps += 1;
+      return 0;
     }
-    onStep({ isGone: waitMs === null && this.#queue.size + this.#queue.pending === 0 });
-    return waitMs ?? WAIT_MS.standby;
   }
 
   /** Returns the time until the next step, or null if there is none. */
   async #step(signal: AbortSignal): Promise<number | null> {
-    const { registry, self, path, demandsOf, removeCopy } = this.#deps;
+    const { registry, self, demandsOf } = this.#deps;
     if (!this.#isCurrent && registry.state.cluster !== null)
       await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
     this.#isCurrent = registry.state.cluster !== null;
     const volume = registry.state.volumes.get(this.#id);
-    if (volume?.host === self) {
-      // It may have been away and back, with other writes, since the last step.
-      if (volume.term !== (this.#term ?? volume.term)) await this.owned.abort(volume);
-      this.#term = volume.term;
-      return this.owned.step(volume, demandsOf(volume), signal);
-    }
+    if (volume?.host === self) return this.owned.step(volume, demandsOf(volume), signal);
     this.owned.hasOwnFault = false;
+    return volume?.replica?.host === self
+      ? this.#stepReplica(volume, volume.replica)
+      : this.#stepUnused(volume);
+  }
+
+  async #stepReplica(volume: Volume, { epoch, state }: Replica): Promise<number> {
+    const { registry, path, file, log } = this.#deps;
     const { setup } = path;
-    const replica = volume?.replica?.host === self ? volume.replica : undefined;
-    if (
-      setup?.mode === "replica" &&
-      setup.epoch === replica?.epoch &&
-      replica.state !== "equal" &&
-      path.isAlive()
-    )
+    if (setup?.mode === "replica" && setup.epoch === epoch && state !== "equal" && path.isAlive())
       return WAIT_MS.standby;
-    // An instance that no longer has a record for its own volume is being stopped, and nothing can take that over.
-    if (volume === undefined && path.isAlive() && path.isMounted()) return WAIT_MS.retry;
     await this.owned.abort(volume);
-    if (replica !== undefined) return WAIT_MS.unused;
+    // An owner that does not write would not notice this.
+    if (state !== "behind" && (await file.inspect(volume)).state === "lost") {
+      await commit(registry, { type: "volume.behind", ...seenOf(volume) });
+      log.warn({}, "a volume's replica on this host is lost, and will be built again");
+    }
+    return WAIT_MS.unused;
+  }
+
+  async #stepUnused(volume: Volume | undefined): Promise<number | null> {
+    const { path, removeCopy } = this.#deps;
+    // An instance that no longer has a record for its own volume is being stopped, and nothing can take that over.
+    if (volume === undefined && path.isAlive() && path.isMounted()) return WAIT_MS.mounted;
+    await this.owned.abort(volume);
     // An outdated copy is worth keeping until the volume has all the copies that it should.
     if (volume !== undefined && volume.replicas > 1 && (volume.replica?.state ?? "behind") === "behind")
       return WAIT_MS.unused;

@@ -59,10 +59,14 @@ const resume = rule(SEEN, (state, seen, entry) => {
   return done(storeVolume(state, { ...existing, replica: markedMirrored(existing.replica, entry) }));
 });
 
+/** An owner adds its `term`, so that a delayed command cannot move the set, or cancel a move, after it has left. */
+const MOVE = { id: Uuid, to: Nullable(Peer), term: Type.Optional(Count) };
+
 /** Asks the owner to copy a volume's set to the host `to`, stop its users, and hand it over. Null cancels that. */
-const move = rule({ id: Uuid, to: Nullable(Peer) }, (state, { id, to }, entry) => {
+const move = rule(MOVE, (state, { id, to, term }, entry) => {
   const existing = state.volumes.get(id);
   if (existing === undefined) return to === null ? done([]) : volumeNotFound(id);
+  if (existing.term !== (term ?? existing.term)) return staleVolume(id);
   const next = to === existing.host ? null : to;
   const hostError = next === null ? null : checkHostInService(state, labelOf(state, existing), next);
   if (hostError !== null) return hostError;

@@ -36,7 +36,7 @@ function randomCommand(prng: Prng, { volumes }: VolumesOracle): VolumeCommand {
     { type: "volume.caught_up", ...seen, state: "mirrored" },
     { type: "volume.caught_up", ...seen, state: "equal" },
     { type: "volume.resume", ...seen },
-    { type: "volume.move", id, to: prng.chance(0.3) ? null : peer },
+    { type: "volume.move", id, to: prng.chance(0.3) ? null : peer, ...(prng.chance(0.5) && { term }) },
     { type: "volume.switch", id, term, to, force: prng.chance(0.3), rebuilds: prng.chance(0.2) },
   ]);
 }
