@@ -121,9 +121,13 @@ export function volumeSetOfInstance(state: State, instance: Instance): VolumeSet
 export const isInSyncOn = ({ replica }: Volume, peer: MemberId): boolean =>
   replica?.host === peer && replica.state !== "behind";
 
+/** Whether a host lacks some of a volume's data. An own volume's file is older than its record, and may have been in use. */
+export const isLackingOn = (volume: Volume, peer: MemberId): boolean =>
+  (volume.made || volume.of !== undefined) && !isInSyncOn(volume, peer);
+
 /** Returns the first volume that would lose writes if the set went to another host now. */
 export function lackingOn({ volumes }: VolumeSet, peer: MemberId): Volume | undefined {
-  return volumes.find((one) => one.made && !isInSyncOn(one, peer));
+  return volumes.find((one) => isLackingOn(one, peer));
 }
 
 /** Returns the host that has all of a set's data besides its owner, or null. */

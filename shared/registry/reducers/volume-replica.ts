@@ -3,7 +3,7 @@ import { Type } from "typebox";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { isInSyncOn, labelOf, volumeSetOf, type VolumeSet } from "#shared/registry/queries/volumes.ts";
+import { isLackingOn, labelOf, volumeSetOf, type VolumeSet } from "#shared/registry/queries/volumes.ts";
 import type { Replica } from "#shared/registry/records/replica.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
@@ -114,8 +114,8 @@ export const volumeReplicaRules = {
 };
 
 function whyNoTakeover(volume: Volume, to: MemberId, force: boolean): string | null {
-  const { made, replica } = volume;
-  if (!made || isInSyncOn(volume, to)) return null;
+  const { replica } = volume;
+  if (!isLackingOn(volume, to)) return null;
   if (replica?.host !== to || replica.madeAt !== undefined) return "has no complete replica";
   return force ? null : "has only an outdated replica";
 }

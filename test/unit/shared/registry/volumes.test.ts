@@ -95,6 +95,12 @@ describe("an instance's own volumes", () => {
     expect(own()).toMatchObject([{ id, size: 128, host: "peer-2", made: true, replica: { host: "peer-1" } }]);
   });
 
+  test("stay with their host until they have a replica, because their files may already hold data", () => {
+    const { log, own } = created();
+    const [{ id, made }] = own() as [Volume];
+    expect([made, kindOf(switchOver(log, id))]).toEqual([false, "change_refused"]);
+  });
+
   test.each([
     { type: "instance.reinstall", uuid: "i-1" },
     { type: "instance.release", uuid: "i-1", next: "peer-3" },
