@@ -106,7 +106,7 @@ export class OwnedVolume {
   }
 
   async #stepServed(volume: Volume): Promise<number> {
-    const { path, log } = this.#deps;
+    const { path } = this.#deps;
     const { setup } = path;
     const fault: Fault | null = setup?.mode === "mirrored" ? await path.fault() : null;
     this.hasOwnFault = fault === "own";
