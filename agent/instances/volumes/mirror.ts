@@ -160,7 +160,7 @@ export class Mirror {
     return {
       changesOf: () => Promise.resolve(changes),
       drain: () => whilePaused(() => Promise.resolve()),
-      whilePaused: async (work) => void (await whilePaused(work)),
+      whilePaused: (work) => whilePaused(work).then(() => undefined),
     };
   }
 

@@ -12,10 +12,10 @@ import { volumeSetOf } from "#shared/registry/queries/volumes.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { DataPathModel, FilesModel } from "./data-path.ts";
-import type { Machine } from "./machine.ts";
+import { USER, type Machine } from "./machine.ts";
 import { AgentProcess } from "./process.ts";
 import { linkOf } from "./replica-link.ts";
-import { USER, type World } from "./world.ts";
+import type { World } from "./world.ts";
 
 const WATCH_MS = { busy: 250, idle: 2000 };
 /** The kernel closes a replica's connection after this much silence; see serve-replica.pl. */

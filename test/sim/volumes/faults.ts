@@ -1,6 +1,6 @@
 import type { Volume } from "#shared/registry/records/volume.ts";
-import { BLOCK_MIB, newDaemon, type Machine } from "./machine.ts";
-import { USER, type World } from "./world.ts";
+import { BLOCK_MIB, newDaemon, USER, type Machine } from "./machine.ts";
+import type { World } from "./world.ts";
 
 /** Begins a fault on a host, and returns what ends it. */
 type Fault = (world: World, machine: Machine) => (() => void) | void;

@@ -5,6 +5,8 @@ import type { World } from "./world.ts";
 // A host without its agent: the files of its copies, the processes that serve them, and the container that uses them.
 // See agent/privileged/volumes/.
 
+/** The UUID of the container. */
+export const USER = "i-1";
 export const BLOCK_MIB = 16;
 /** See heartbeat.pl. */
 const SILENCE_MS = 8000;

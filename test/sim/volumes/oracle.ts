@@ -76,7 +76,7 @@ export class Oracle {
 
   /** Checks a copy on which the cluster relies. */
   requireComplete(id: string, what: string, blocks: Blocks = []): void {
-    const missing = this.#historyOf(id).acknowledged.find((value = 0, i) => (blocks[i] ?? 0) < value);
+    const missing = this.#historyOf(id).acknowledged.find((value, i) => (blocks[i] ?? 0) < value);
     if (missing !== undefined) this.fail(`${what} of ${id} lacks the acknowledged write ${missing}`);
   }
 

@@ -71,7 +71,7 @@ export class AgentProcess implements Pick<Registry, "state" | "submit" | "readBa
     else if (hasQuorum) {
       const [submitted, state] = [world.commit(command), world.state];
       await this.step("committed");
-      if (this.follow(state)) return submitted as Submitted<C>;
+      if (this.follow(state)) return submitted;
     }
     await this.#sleep(QUORUM_TIMEOUT_MS);
     throw new AppError("outcome_unknown", { key: null });

@@ -97,9 +97,9 @@ class Simulation {
     for (const end of this.#ends) end();
     if (!(await this.#awaitRedundancy())) return;
     this.events.add("recovered");
-    if (world.prng.chance(0.15)) await this.#loseAgents();
-    else if (world.prng.chance(0.15)) await this.#loseOwner();
-    else if (world.prng.chance(0.1)) await this.#loseIdleCopy();
+    if (world.prng.chance(0.15)) return this.#loseAgents();
+    if (world.prng.chance(0.15)) return this.#loseOwner();
+    if (world.prng.chance(0.1)) await this.#loseIdleCopy();
   }
 
   async #loseIdleCopy(): Promise<void> {

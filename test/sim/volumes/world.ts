@@ -14,10 +14,9 @@ import { makeHostView, withHosts } from "#test/support/instances/instance-builde
 import { createVolume, createVolumeUser } from "#test/support/instances/volume-builders.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
 import { Agent } from "./agent.ts";
-import { CopyModel, Machine } from "./machine.ts";
+import { CopyModel, Machine, USER } from "./machine.ts";
 import { Oracle, type Copy } from "./oracle.ts";
 
-export const USER = "i-1";
 const DEAD_AFTER_MS = 3000;
 /** More entries than this mean that an agent retries without a pause. */
 const ENTRIES_MAX = 300;
