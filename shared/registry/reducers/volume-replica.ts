@@ -79,7 +79,7 @@ const move = rule(MOVE, (state, { id, to, term }, entry) => {
 });
 
 /**
- * Makes the replicas' host the owner of a volume's set. Whoever submits this, no acknowledged write is lost, unless
+ * Makes the replicas' host the owner of a volume's set. Any host may submit this: no acknowledged write is lost, unless
  * `force` accepts replicas that are behind. `rebuilds` distrusts the former owner's copies.
  */
 const switchOver = rule(

@@ -13,7 +13,7 @@ import type { AgentProcess } from "./process.ts";
 
 const TIMEOUT_MS = { connect: 4000, pause: 5000 };
 const FAULT_MS = 2500;
-const PATIENCE_MS = { stuck: 1200, idle: 2500 };
+const SILENCE_MS = { stuck: 1200, idle: 2500 };
 
 /** Models agent/instances/volumes/data-path.ts. */
 export class DataPathModel implements DataPath {
@@ -114,8 +114,8 @@ export class DataPathModel implements DataPath {
     const failed = (["own", "replica"] as const).find(
       (copy) => nowMs - service.daemon.failedMs[copy] < FAULT_MS,
     );
-    const patienceMs = service.write === null ? PATIENCE_MS.idle : PATIENCE_MS.stuck;
-    const isSilent = nowMs - (service.silentSinceMs ?? nowMs) >= patienceMs;
+    const timeoutMs = service.write === null ? SILENCE_MS.idle : SILENCE_MS.stuck;
+    const isSilent = nowMs - (service.silentSinceMs ?? nowMs) >= timeoutMs;
     return Promise.resolve(failed ?? (isSilent ? "replica" : null));
   }
 

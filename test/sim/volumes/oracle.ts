@@ -1,6 +1,6 @@
 import type { Volume } from "#shared/registry/records/volume.ts";
 
-// Judges what clients see and what the disks hold. Writes are numbered in the order in which they are issued, and each
+// Checks what clients see and what the disks hold. Writes are numbered in the order in which they are issued, and each
 // volume has one in flight per host, so a block has an acknowledged write if it holds that number or a later one.
 
 type Blocks = readonly (number | undefined)[];
