@@ -35,14 +35,13 @@ export function replicaHostOf(
     .toSorted((a, b) => syncedMib(b) - syncedMib(a));
   const kept = holders.find((peer) => isUsable(view, set, peer, facts));
   if (kept !== undefined) return { peer: kept };
-  const others = view.registry.members
-    .keys()
-    .filter((peer) => !holders.includes(peer) && !facts.failing.has(peer));
-  const found = placeVolumes(view, needsOf(set), {
-    beside: owner,
-    isForReplica: true,
-    among: allocable(view, others),
-  });
+  const others = [...view.registry.members.keys()].filter((peer) => !holders.includes(peer));
+  const placeAmong = (peers: readonly MemberId[]) =>
+    placeVolumes(view, needsOf(set), { beside: owner, isForReplica: true, among: allocable(view, peers) });
+  const preferred = placeAmong(others.filter((peer) => !facts.failing.has(peer)));
+  // A host to which resyncs have failed may have recovered, so it is better than one that is down.
+  const isHeld = holders.some((peer) => liveReportOf(view, peer) !== null);
+  const found = preferred.host !== null || isHeld ? preferred : placeAmong(others);
   // An outdated replica is still worth more than none.
   const peer = found.host?.peer ?? holders[0];
   return peer === undefined ? { why: found.host === null ? found.reasons.join("; ") : "" } : { peer };

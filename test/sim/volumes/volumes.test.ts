@@ -30,6 +30,11 @@ test.each(batches.map((batch) => [batch[0], batch] as const))(
   },
 );
 
+test.each([[12_280, "a host to which resyncs once failed gets the replica if its other host is lost"]])(
+  "SIM_SEED=%i: %s",
+  (seed) => simulateOnce(seed),
+);
+
 test.skipIf(seeds.length < 300)("the seeds reach every kind of recovery", async () => {
   for (const seed of seeds) await simulateOnce(seed);
   const expected = ["served without a quorum", "rebuilt a replica elsewhere", "rebuilt an unused copy"];
