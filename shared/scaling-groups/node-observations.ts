@@ -9,8 +9,9 @@ import type { HealthCheck } from "./health-check.ts";
 type ObservedState = "runs" | "unready" | "down" | "broken" | "unheard" | "gone";
 
 export interface NodeObservation {
-  /** The node's instance, its host, installation and hold, and the work on it. The other fields start over when one of them changes. */
+  /** The node's instance, its host, installation and hold. The other fields start over when this or `work` changes. */
   readonly subject: string;
+  readonly work: GroupNode["work"];
   readonly subjectSinceMs: number;
   readonly state: ObservedState;
   readonly stateSinceMs: number;
@@ -52,8 +53,11 @@ export function observeNode(
     nowMs,
   }: Pick<NodeCondition, "view" | "check" | "hold"> & { isRebooting: boolean; nowMs: number },
 ): NodeObservation {
-  const subject = `${node.instance} ${view?.instance.term} ${view?.instance.installed} ${node.work} ${node.action} ${check?.id} ${hold !== undefined}`;
-  const known = earlier?.subject === subject ? earlier : undefined;
+  const subject = `${node.instance} ${view?.instance.term} ${view?.instance.installed} ${node.action} ${check?.id} ${hold !== undefined}`;
+  const same = earlier?.subject === subject ? earlier : undefined;
+  const known = same?.work === node.work ? same : undefined;
+  // The time for which an instance was healthy during its start still counts once it is ready.
+  const wasHealthySinceMs = (node.work === null && node.status === "active" ? same : known)?.healthySinceMs;
   const state = observedStateOf(node, view, check);
   const end = view?.report?.end;
   const isCrash = end !== undefined && end.code !== 0 && end.why !== HOST_RESTARTED;
@@ -63,11 +67,12 @@ export function observeNode(
   const hasRun = state === "runs" || state === "unready" || state === "broken";
   return {
     subject,
+    work: node.work,
     subjectSinceMs: known?.subjectSinceMs ?? nowMs,
     state,
     stateSinceMs: known?.state === state ? known.stateSinceMs : nowMs,
     firstRunMs: known?.firstRunMs ?? (hasRun ? nowMs : null),
-    healthySinceMs: isHealthy ? ((isNewCrash ? null : known?.healthySinceMs) ?? nowMs) : null,
+    healthySinceMs: isHealthy ? ((isNewCrash ? null : wasHealthySinceMs) ?? nowMs) : null,
     crashedAt,
     hasCrashed: isNewCrash || known?.hasCrashed === true,
     leavingSinceMs: node.leaving === null || node.isDrained ? null : (earlier?.leavingSinceMs ?? nowMs),

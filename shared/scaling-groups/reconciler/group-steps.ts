@@ -13,6 +13,7 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import { observedNodeState } from "./node-states.ts";
 import { emptyStep, nextStep, type StepCommand } from "./next-step.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
+import { servingOnProbation } from "./probation.ts";
 import { SpreadSchedule } from "./spread-schedule.ts";
 import { describeHold, groupHoldOf } from "#shared/registry/queries/held-workloads.ts";
 
@@ -122,10 +123,15 @@ function stepOf(
   if ((isIdle && spreadsTo.size === 0) || (earlier?.revision === revision && nowMs < earlier.retryMs))
     return null;
   const byNode = new Map(conditions.map((one) => [one.node, one]));
+  const unproven = servingOnProbation(view.registry, group, conditions, nowMs);
   const step = nextStep(view, group, {
     nodes: [...byNode.keys()],
-    describe: (node, spec) =>
-      observedNodeState(view, group, byNode.get(node) as NodeCondition, { spec, nowMs, at }),
+    describe: (node, spec) => {
+      const condition = byNode.get(node) as NodeCondition;
+      const state = observedNodeState(view, group, condition, { spec, nowMs, at });
+      const isUnproven = state.health === "ready" && state.due === null && unproven.has(condition);
+      return isUnproven ? { ...state, health: "starting" } : state;
+    },
     spreadsTo,
   });
   if (step.reason !== "no_capacity") {
