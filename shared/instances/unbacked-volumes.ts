@@ -1,30 +1,42 @@
-import { isWithin } from "#shared/model/container-mounts.ts";
-import { withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { Value } from "typebox/value";
+
+import { isWithin, MountPath } from "#shared/model/container-mounts.ts";
+import { volumeUsesOf, withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 type Images = Pick<RegistryState, "images">;
-type Container = Pick<Instance, "system" | "disks" | "mounts">;
 
-/** Returns the paths that a container's image declares as a `VOLUME`, and that are on none of its disks. */
-export function unbackedVolumesOf(
-  { images }: Images,
-  { system: image, disks, mounts = {} }: Container,
-): readonly string[] {
-  const { definition } = images.get(image) ?? {};
-  if (withoutVolumes(disks).length > 0) return [];
-  const covered = [...disks.flatMap(({ mount }) => mount ?? []), ...Object.keys(mounts)];
-  return (definition?.volumes ?? []).filter((path) => !covered.some((mount) => isWithin(path, mount)));
+/** An image may name a path in any form, such as `data/`. */
+function shortestFormOf(path: string): string {
+  const names: string[] = [];
+  for (const name of path.split("/"))
+    if (name === "..") names.pop();
+    else if (name !== "" && name !== ".") names.push(name);
+  return `/${names.join("/")}`;
 }
 
-/** The warnings of a plan about a container, or about a scaling group of them. */
-export function unbackedVolumeNotes(
-  registry: Images,
-  subject: string,
-  container: Container,
-): readonly string[] {
-  return unbackedVolumesOf(registry, container).map(
-    (path) =>
-      `${subject} has no volume at ${path}, where its image keeps data. A drain or a new image erases it; to keep it, add \`volumes: { ${path}: 10G }\`.`,
+/** Returns the paths of an image's `VOLUME`s at which a volume can be mounted. A file cannot be among its parents. */
+export function imageVolumesOf({ images }: Images, image: string, files: object = {}): readonly string[] {
+  const paths = new Set(images.get(image)?.definition.volumes?.map(shortestFormOf));
+  return [...paths].filter(
+    (path) => Value.Check(MountPath, path) && !Object.keys(files).some((file) => isWithin(path, file)),
   );
+}
+
+/** Returns the outermost of these paths that are at or below none of a container's `volumes`. */
+export function uncoveredPaths(paths: readonly string[], volumes: object): readonly string[] {
+  const mounts = Object.keys(volumes);
+  return paths.filter(
+    (path) => ![...mounts, ...paths.filter((one) => one !== path)].some((one) => isWithin(path, one)),
+  );
+}
+
+/** Returns the paths that a container's image declares as a `VOLUME`, and that are neither scratch nor on a disk. */
+export function unbackedVolumesOf(
+  registry: Images,
+  container: Pick<Instance, "system" | "disks" | "mounts" | "files">,
+): readonly string[] {
+  if (withoutVolumes(container.disks).length > 0) return [];
+  return uncoveredPaths(imageVolumesOf(registry, container.system, container.files), volumeUsesOf(container));
 }

@@ -47,6 +47,7 @@ import { storedHealthOf } from "#shared/model/health.ts";
 import { defineSite } from "./site-spec.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
 import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
+import { neededVolumesOf } from "./image-volumes.ts";
 import { whyCannotPublish } from "./published-ports.ts";
 import { mountsIn, ownVolumesIn } from "#shared/model/volume-mounts.ts";
 import { defineVolumes, describeVolumes, parseVolumes, requireVolumesExist } from "./volume-spec.ts";
@@ -146,7 +147,11 @@ interface Context {
 
 /** Fills in a description's defaults, and encrypts its values. Disks and NICs keep the identity that they have in `existing`. */
 export function defineInstance(
-  context: Context & { readonly cipher: ValueCipher },
+  context: Context & {
+    readonly cipher: ValueCipher;
+    /** The image's `VOLUME`s that get no volume unless the description lists one. */
+    readonly unbacked?: readonly string[];
+  },
   name: string,
   spec: InstanceSpec,
   existing?: Instance,
@@ -157,12 +162,16 @@ export function defineInstance(
   const { system: image, kind } = isSameImage ? existing : pinImage(view, spec.image);
   const { std } = policyOf(view.registry);
   const max = mibOf(spec.memory ?? std["memory-size"]);
-  const volumes = defineVolumes(context, spec.volumes, existing === undefined ? {} : volumeUsesOf(existing));
+  const plainDisks = defineDisks(context, spec.disks ?? [], existing);
+  const needed = neededVolumesOf(view.registry, { ...spec, image, disks: plainDisks.map(describeDisk) });
+  const volumes = defineVolumes(
+    context,
+    spec.volumes,
+    existing === undefined ? {} : volumeUsesOf(existing),
+    spec.disk_template === "diskless" ? [] : needed.filter((one) => !context.unbacked?.includes(one)),
+  );
   requireVolumesExist(view.registry, path, volumes);
-  const disks = [
-    ...defineDisks(context, spec.disks ?? [], existing),
-    ...volumeDisks(volumes, newUuid, existing?.disks),
-  ];
+  const disks = [...plainDisks, ...volumeDisks(volumes, newUuid, existing?.disks)];
   if (disks.length > INSTANCE_DISKS_MAX)
     throw invalid([...path, "volumes"], `must be at most ${INSTANCE_DISKS_MAX} together with the disks`);
   const keptTemplate = existing && !changesTemplate(existing, disks) ? existing.diskTemplate : undefined;

@@ -29,6 +29,7 @@ export function oneOffOrder(context: OneOffContext, workload: InstanceSpec, owne
     ...pickFields(workload, [...TASK_TEMPLATE_FIELDS, "hvparams", "host"]),
     params,
     volumes: mountsIn(parseVolumes(workload.volumes)).mounts ?? {},
+    disk_template: "diskless",
     nics: (workload.nics ?? []).map(({ mac: _mac, ip: _ip, ...nic }) => nic),
     auto_balance: false,
     state: "down",

@@ -13,6 +13,9 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { describeInstance } from "./instance-spec.ts";
 import { compact, formatSize, isSame, tagCommands } from "./section.ts";
 import { hasVolumes, volumeSizesOf } from "#shared/registry/queries/instance-volumes.ts";
+import { uncoveredPaths } from "#shared/instances/unbacked-volumes.ts";
+import { SCRATCH } from "#shared/model/volume-mounts.ts";
+import { neededVolumesOf } from "./image-volumes.ts";
 
 // An export or a backup keeps an instance's spec in two parts. The public part creates the new instance. The settings
 // are stored beside the disks, and the new instance's host applies them when the disks have arrived.
@@ -125,12 +128,17 @@ export function specFromSaved(registry: State, saved: InstanceSpec, given: Insta
     ...(ip !== undefined && !used.has(ip) && { ip }),
   }));
   const { min_memory: min, disk_format: format, ...others } = saved;
+  // The new instance must have exactly the saved disks.
+  const volumes = given.volumes ?? saved.volumes ?? {};
+  const needed = neededVolumesOf(registry, { ...saved, ...given });
+  const scratch = uncoveredPaths(needed, volumes).map((path) => [path, SCRATCH] as const);
   return {
     ...others,
     ...(min !== undefined && given.memory === undefined && { min_memory: min }),
     ...(format !== undefined && given.disk_template === undefined && { disk_format: format }),
     nics,
     ...given,
+    ...(isSet(volumes) && { volumes: { ...volumes, ...Object.fromEntries(scratch) } }),
     params: { ...saved.params, ...given.params },
     hvparams: { ...saved.hvparams, ...given.hvparams },
   };

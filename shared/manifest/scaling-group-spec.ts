@@ -48,7 +48,9 @@ import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.
 import { decryptValues, encryptValues, type ValueCipher } from "#shared/model/workload-values.ts";
 import { whyCannotPublish } from "./published-ports.ts";
 import { ownVolumesIn } from "#shared/model/volume-mounts.ts";
-import { parseVolumes } from "./volume-spec.ts";
+import { defineVolumes, describeVolumes, parseVolumes } from "./volume-spec.ts";
+import { neededVolumesOf } from "./image-volumes.ts";
+import { uncoveredPaths } from "#shared/instances/unbacked-volumes.ts";
 
 // Converts between a scaling group with its profile and policies, and its description as a scaling group.
 
@@ -139,6 +141,8 @@ interface Definition {
   readonly before: DefinedGroup | null;
   /** Unless the group is reconciled, policies must express all of its description. */
   readonly reconciles: boolean;
+  /** Whether the volumes that the description omits are removed. */
+  readonly prunes?: boolean;
 }
 
 /** Fills in a description's defaults, validates it, and encrypts its values. */
@@ -146,11 +150,25 @@ export function defineScalingGroup(
   view: ClusterView,
   path: DocumentPath,
   given: ScalingGroupSpec,
-  { before, reconciles, cipher }: Definition & { readonly cipher: ValueCipher },
+  { before, reconciles, prunes = false, cipher }: Definition & { readonly cipher: ValueCipher },
 ): DefinedGroup {
   const clear = { before: before && decryptValues(before, cipher), reconciles };
-  return encryptValues(defineInClearText(view, path, given, clear), cipher, before ?? {});
+  const define = (needed: readonly string[]): DefinedGroup => {
+    const uses = defineVolumes({ view, path, prunes }, given.volumes, parseVolumes(before?.volumes), needed);
+    const { volumes: _listed, ...others } = given;
+    const spec = given.profile ? given : { ...others, ...compact({ volumes: describeVolumes(uses) }) };
+    return encryptValues(defineInClearText(view, path, spec, clear), cipher, before ?? {});
+  };
+  if (!reconciles || given.image === undefined || given.disk_template === "diskless") return define([]);
+  const needed = neededVolumesOf(view.registry, { ...given, image: pinImage(view, given.image).system });
+  // A new volume replaces the instances, and so erases what they have written there. It waits for the next release.
+  const unbacked = before ? uncoveredPaths(neededVolumesOf(view.registry, before), before.volumes ?? {}) : [];
+  const unchanged = unbacked.length > 0 && define(needed.filter((one) => !unbacked.includes(one)));
+  return before && unchanged && hasSameInstances(unchanged, before) ? unchanged : define(needed);
 }
+
+export const hasSameInstances = (a: DefinedGroup, b: DefinedGroup): boolean =>
+  isSame(profileSpecOf(a), profileSpecOf(b));
 
 function defineInClearText(
   view: ClusterView,

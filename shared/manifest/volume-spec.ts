@@ -14,6 +14,8 @@ import {
 import { withFormerVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { volumeNamed } from "#shared/registry/queries/volumes.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { uncoveredPaths } from "#shared/instances/unbacked-volumes.ts";
+import { hasVolumeRecords } from "#shared/registry/level-6/readers.ts";
 import { invalid } from "./draft.ts";
 import { formatSize, mibOf } from "./section.ts";
 
@@ -59,16 +61,33 @@ export function requireNoShrinking(path: DocumentPath, { size, grows }: OwnVolum
     throw invalid(path, `must be at least ${formatSize(before)}, since a volume only grows`);
 }
 
-/** Returns the volumes that a description lists and, unless it `prunes`, the former own ones that it omits. */
+interface VolumeContext {
+  readonly view: { readonly registry: Pick<RegistryState, "level"> };
+  readonly path: DocumentPath;
+  readonly prunes?: boolean;
+}
+
+/**
+ * Returns the volumes that a description lists, the former own ones that it omits unless it `prunes`, and an own one for
+ * each of the `needed` paths that those do not cover.
+ */
 export function defineVolumes(
-  { path, prunes = false }: { readonly path: DocumentPath; readonly prunes?: boolean },
+  { view, path, prunes = false }: VolumeContext,
   volumes: VolumesSpec | undefined,
   before: VolumeUses,
+  needed: readonly string[],
 ): VolumeUses {
   const [listed, former] = [parseVolumes(volumes), ownVolumesIn(before)];
   for (const [mount, volume] of Object.entries(ownVolumesIn(listed)))
     requireNoShrinking([...path, "volumes", mount], volume, former[mount]?.size ?? 0);
-  return withFormerVolumes(listed, before, { prunes });
+  const kept = withFormerVolumes(listed, before, { prunes });
+  // The previous rules level can store neither a volume that grows nor a scratch path.
+  const isCurrent = hasVolumeRecords(view.registry);
+  const unsized = isCurrent ? parseVolume({}) : { size: GROWING_VOLUME_MIB };
+  return Object.fromEntries([
+    ...Object.entries(kept).filter(([, use]) => isCurrent || use !== SCRATCH),
+    ...uncoveredPaths(needed, kept).map((mount) => [mount, ownVolumeUse(former[mount] ?? unsized)] as const),
+  ]);
 }
 
 export function requireVolumesExist(

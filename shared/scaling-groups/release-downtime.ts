@@ -10,6 +10,8 @@ import {
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { mountsNamedVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { allocationRequestOf } from "./template-allocation-request.ts";
 import { isBalanced } from "./effective-policies.ts";
 import { HOLD_MS } from "./haproxy/holding.ts";
 import { templateOf } from "./profile-instance-template.ts";
@@ -59,11 +61,15 @@ export function releaseDowntime(after: ClusterView, { old, nodes, hasDisks }: St
   });
   // A group that shrinks removes its surplus first, and still surges afterwards.
   if (size === 0 || batch < size || (surges && nodes.length > size)) return [];
-  const cause = hasDisks
-    ? "two instances cannot share disks or volumes"
-    : surges
-      ? "no host has capacity for both"
-      : "`update.surge` is off";
+  const request = typeof template === "string" ? null : allocationRequestOf(template, 0);
+  const cause =
+    hasDisks || (request?.disks.length ?? 0) > 0
+      ? "two instances cannot share disks or their own volumes"
+      : surges
+        ? "no host has capacity for both"
+        : group.desiredState.update.surge === undefined && request !== null && mountsNamedVolumes(request)
+          ? "two instances would use its volume at once; if they can, set `update.surge`"
+          : "`update.surge` is off";
   const order =
     size === 1
       ? "Its only instance stops before the new one starts"

@@ -1,5 +1,5 @@
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
-import { resolveImage } from "#shared/instances/image-offers.ts";
+import { pinImage, resolveImage } from "#shared/instances/image-offers.ts";
 import { prepareImageSteps } from "#shared/instances/image-preparation.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { withAddresses } from "#shared/instances/nics.ts";
@@ -45,7 +45,14 @@ import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.t
 import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { keepsDataInVolumes } from "#shared/registry/queries/instance-volumes.ts";
-import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
+import { unbackedVolumesOf } from "#shared/instances/unbacked-volumes.ts";
+import {
+  addUnbackedLoss,
+  COPY_FIRST,
+  noteImageVolumes,
+  omittedVolumesOf,
+} from "#shared/manifest/image-volumes.ts";
+import { hasVolumeRecords } from "#shared/registry/level-6/readers.ts";
 import { shownValues } from "#shared/model/workload-values.ts";
 
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
@@ -63,23 +70,33 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   if (image !== undefined && image !== existing?.system && resolveImage(view, image) === null)
     throw invalid([...path, "image"], `the image ${image} does not exist; see \`muster images\``);
   const context = { view, path, newUuid: options.newUuid, prunes: options.prunes, cipher: options.cipher };
-  const desired = defineInstance(context, name, spec, existing);
-  const after = describeInstance(view, desired);
-  for (const field of ["disks", "volumes"] as const)
-    if (Object.keys(after[field]).length > Object.keys(spec[field] ?? {}).length)
+  const unbacked = existing === undefined ? [] : postponedVolumesOf(draft, existing, spec);
+  const desired = defineInstance({ ...context, unbacked }, name, spec, existing);
+  const [before, after] = [
+    existing ? describeInstance(view, existing) : null,
+    describeInstance(view, desired),
+  ];
+  const volumeChange = { path, listed: spec.volumes, before, after };
+  const omitted = {
+    disks: after.disks.length > (spec.disks ?? []).length,
+    volumes: omittedVolumesOf(draft, volumeChange).length > 0,
+  };
+  for (const [field, isOmitted] of Object.entries(omitted))
+    if (isOmitted)
       draft.notes.push(`Instance ${name} keeps the ${field} that are not listed; --prune deletes them.`);
   const defaults = instanceDefaults(view, after, desired.kind);
   // The disks decide the template, whether or not a spec has ever named it.
   const stated = { ...spec, disk_template: after.disk_template };
   const fields =
-    existing === undefined
+    before === null
       ? diff(null, compact(after, defaults), () => maskedSpec(after))
-      : withRemovedFields(diff(describeInstance(view, existing), after, maskedSpec), stated, defaults);
+      : withRemovedFields(diff(before, after, maskedSpec), stated, defaults);
   if (fields.length === 0) return;
   requireReferences(view, path, desired, draft.newDatabases);
-  draft.notes.push(...unbackedVolumeNotes(draft.state, `Instance ${name}`, desired));
+  const isFilled = existing !== undefined && !needsReinstall(existing, desired);
+  noteImageVolumes(draft, volumeChange, isFilled ? " Its files there are copied in when it starts." : "");
   requireAddressTargets(view, path, desired, draft);
-  const known = existing === undefined ? [] : [describeInstance(view, existing)];
+  const known = before === null ? [] : [before];
   const workload = { ...after, ...pickFields(spec, ["host", "group"]) };
   const owner = { kind: "instance", id: desired.uuid, name } as const;
   draft.addBeforeRelease(path, name, beforeReleaseSteps(context, owner, workload, known));
@@ -103,7 +120,22 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   const locks = [lockOf(existing.uuid)];
   const steps = changeSteps(draft, existing, desired);
   const needsForce = needsReinstall(existing, desired) && !keepsDataInVolumes(existing);
+  if (needsReinstall(existing, desired)) {
+    const remedy = `To keep them, first apply it with its present image, ${existing.system}, and wait until it serves again: that start copies them into a volume.`;
+    addUnbackedLoss(draft, volumeChange, [existing], hasVolumeRecords(draft.state) ? remedy : COPY_FIRST);
+  }
   draft.add({ ...change, action: "change", steps, locks, needsForce });
+}
+
+/**
+ * Returns the `VOLUME`s of an existing container that stay without a volume for now. Only a start with the present image
+ * copies their files into one, and a deployer cannot add one.
+ */
+function postponedVolumesOf({ state, view, options }: Draft, existing: Instance, spec: InstanceSpec) {
+  const { image = existing.system, state: desired = existing.wanted } = spec;
+  const isSameImage = image === existing.system || pinImage(view, image).system === existing.system;
+  const canFill = desired === "up" && !options.deployer && hasVolumeRecords(state);
+  return isSameImage && !canFill ? unbackedVolumesOf(state, existing) : [];
 }
 
 const newTemplateOf = (before: Instance, { disks, diskTemplate }: DefinedInstance) =>

@@ -7,6 +7,7 @@ import { invalid, type Draft } from "#shared/manifest/draft.ts";
 import {
   defineScalingGroup,
   describeScalingGroup,
+  hasSameInstances,
   instanceTemplateOf,
   maskedScalingGroup,
   SCALING_GROUP_DEFAULTS,
@@ -21,11 +22,14 @@ import { withRemovedFields } from "#shared/manifest/omitted-fields.ts";
 import { definitionSteps } from "#shared/manifest/reconciled-group-steps.ts";
 import { ScriptedGroupPlan } from "#shared/manifest/scripted-group-steps.ts";
 import { isMadeFor, isReconcilable, unusedSpecsOf } from "#shared/registry/queries/reconciled-groups.ts";
-import { defineVolumes, describeVolumes, parseVolumes } from "#shared/manifest/volume-spec.ts";
-import { isSet } from "#shared/model/instance-fields.ts";
+import { parseVolumes } from "#shared/manifest/volume-spec.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
-import { allocationRequestOf } from "#shared/scaling-groups/template-allocation-request.ts";
-import { unbackedVolumeNotes } from "#shared/instances/unbacked-volumes.ts";
+import {
+  addUnbackedLoss,
+  COPY_FIRST,
+  noteImageVolumes,
+  omittedVolumesOf,
+} from "#shared/manifest/image-volumes.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import { isOwnPath } from "#shared/manifest/deployer-manifest.ts";
 import { shownValues } from "#shared/model/workload-values.ts";
@@ -44,19 +48,11 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   if (others.length > 0) throw invalid(path, "several scaling groups have this name");
   const before = existing === undefined ? null : describeScalingGroup(draft.before, existing);
   const reconciles = isReconcilable(existing);
-  const volumes = defineVolumes(
-    { path, prunes: options.prunes },
-    spec.volumes,
-    parseVolumes(before?.volumes),
-  );
-  if (Object.keys(volumes).length > Object.keys(spec.volumes ?? {}).length)
+  const { prunes, cipher } = options;
+  const desired = defineScalingGroup(view, path, spec, { before, reconciles, prunes, cipher });
+  const volumeChange = { path, listed: spec.volumes, before, after: desired };
+  if (omittedVolumesOf(draft, volumeChange).length > 0)
     draft.notes.push(`Scaling group ${name} keeps the volumes that are not listed; --prune deletes them.`);
-  const desired = defineScalingGroup(
-    view,
-    path,
-    { ...spec, ...compact({ volumes: describeVolumes(volumes) }) },
-    { before, reconciles, cipher: options.cipher },
-  );
   // An unfinished update of another's group is no change that a deployer asks for.
   const isForeign = options.deployer && !isOwnPath(state, options.deployer, path);
   const outdated = existing === undefined || isForeign ? 0 : countOutdated(state, existing);
@@ -71,8 +67,12 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   const template = instanceTemplateOf(view, desired);
   if (typeof template === "string") throw invalid([...path, desired.profile ? "profile" : "image"], template);
   requireReferences(view, path, desired, draft.newDatabases);
-  draft.notes.push(...unbackedVolumeNotes(state, `Scaling group ${name}`, allocationRequestOf(template, 0)));
-  const paths = Object.keys(ownVolumesIn(volumes));
+  noteImageVolumes(
+    draft,
+    volumeChange,
+    " With that, its releases cannot overlap: each instance stops before its successor starts.",
+  );
+  const paths = Object.keys(ownVolumesIn(parseVolumes(desired.volumes)));
   if (
     paths.length > 0 &&
     Math.max(desired.size, desired.max ?? 0) > 1 &&
@@ -83,8 +83,10 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
     );
   const id = existing?.id ?? options.newUuid();
   const instances = nodesOfCluster(state, id).flatMap(({ instance }) => state.instances.get(instance) ?? []);
-  const prunesVolumes = options.prunes && instances.some(hasVolumes);
-  if (isSet(ownVolumesIn(volumes)))
+  const prunesVolumes = prunes && instances.some(hasVolumes);
+  if (reconciles && before !== null && !hasSameInstances(before, desired))
+    addUnbackedLoss(draft, volumeChange, instances, COPY_FIRST);
+  if (paths.length > 0)
     for (const { diskTemplate } of instances.filter(hasVolumes))
       requireUnchanged([...path, "disk_template"], diskTemplate, template.disk_template);
   const request = {

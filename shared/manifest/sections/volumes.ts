@@ -1,5 +1,6 @@
 import type { VolumeSpec } from "#shared/contract/manifest-volumes.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
+import { AppError } from "#shared/errors/app-error.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { constraintsOf, planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { creationSteps } from "#shared/instances/volumes/creation-plans.ts";
@@ -7,6 +8,7 @@ import { placeVolumes } from "#shared/instances/volumes/placement.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
 import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import { addUnbackedLoss, COPY_FIRST } from "#shared/manifest/image-volumes.ts";
 import { linkedVolumes, type LinkedVolumes } from "#shared/manifest/linked-volumes.ts";
 import {
   compact,
@@ -20,6 +22,7 @@ import {
 import { describeVolume, parseVolume, requireNoShrinking } from "#shared/manifest/volume-spec.ts";
 import { VOLUME_MIB_MAX, VOLUME_MIB_MIN, type OwnVolume } from "#shared/model/volume-mounts.ts";
 import { findGroup, findHost } from "./cluster-and-hosts.ts";
+import { hasVolumeRecords } from "#shared/registry/level-6/readers.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import { reservedMibOf } from "#shared/registry/queries/instance-volumes.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
@@ -132,8 +135,14 @@ function gather(draft: Draft, sets: readonly VolumeSet[]): MemberId | undefined 
 /** Moves an instance that is about to get its first volume to that volume's host. */
 function bringInstance(draft: Draft, uuid: string, to: MemberId): void {
   const { state } = draft;
-  const { name = "", host = null } = state.instances.get(uuid) ?? {};
-  if (host === null || host === to) return;
+  const instance = state.instances.get(uuid);
+  const { name = "", host = null } = instance ?? {};
+  if (instance === undefined || host === null || host === to) return;
+  if (draft.options.deployer)
+    throw new AppError("forbidden", {
+      needs: `change the volumes of instance ${name}: only an administrator can do that`,
+    });
+  addUnbackedLoss(draft, { path: ["instances", name], listed: {} }, [instance], COPY_FIRST);
   const fields = [{ field: "host", from: nameOf(state, host), to: nameOf(state, to) }];
   const { steps, locks } = planOnLeader({ what: "move_instance", instance: uuid, where: { host: to } });
   draft.add({ action: "change", kind: "instance", name, fields, path: ["instances", name], steps, locks });
@@ -147,6 +156,8 @@ function* applyVolumes(draft: Draft, manifest: Manifest): Steps<void> {
       throw invalid(["volumes", name], `differs from ${other.name} only in letter case`);
     listed.set(name.toLowerCase(), defineVolume(draft, name, spec));
   }
+  if (listed.size > 0 && !hasVolumeRecords(draft.state))
+    throw invalid(["volumes"], "needs a finished upgrade of all hosts; see `muster status`");
   const planned = new Map<MemberId, number>();
   for (const linked of linkedVolumes(draft.state, manifest)) {
     const { state } = draft;

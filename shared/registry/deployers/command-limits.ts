@@ -14,6 +14,7 @@ import {
   releasesOfGroup,
   type WorkloadFields,
 } from "./workload-fields.ts";
+import { mountsIn } from "#shared/model/volume-mounts.ts";
 import { isInScope } from "#shared/model/user-roles.ts";
 import { taskNamed } from "#shared/registry/queries/tasks.ts";
 
@@ -99,13 +100,14 @@ const changesTask: Guard = (state, deployer, { name }) => {
   };
 };
 
-/** Returns what a one-off instance takes over from its workload. It has no disks, and addresses of its own. */
+/** Returns what a one-off instance takes over from its workload. It has no disks or own volumes, and addresses of its own. */
 function runnablePart({ networks }: State, fields: WorkloadFields): WorkloadFields {
   const uuidOf = (text: string) => networks.values().find(({ name }) => name === text)?.uuid ?? text;
   const nics = (fields.nics ?? []).flatMap(({ network = null, link = null, mode = null, vlan = null }) =>
     (network ?? link) === null ? [] : { network: network && uuidOf(network), link, mode, vlan },
   );
-  return { ...pickFields(fields, ["image", "params", ...OPTION_NAMES]), nics };
+  const volumes = mountsIn(fields.volumes).mounts ?? {};
+  return { ...pickFields(fields, ["image", "params", ...OPTION_NAMES]), nics, volumes };
 }
 
 /** Returns the deployer's workload whose `before_release` an instance runs, if any. */

@@ -2,6 +2,7 @@ import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { withSecretFiles } from "#shared/model/container-mounts.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
 import { isSet, type InstanceField } from "#shared/model/instance-fields.ts";
+import { SCRATCH } from "#shared/model/volume-mounts.ts";
 import { isDatabaseName } from "#shared/registry/queries/databases.ts";
 import { findImageVersion } from "#shared/registry/queries/images.ts";
 import type { ImageVersion } from "#shared/registry/records/image.ts";
@@ -69,6 +70,14 @@ function withoutNewPort({ before, after }: Change): string | null {
   return added === undefined ? null : `change the parameter ${added} of %`;
 }
 
+/** A scratch path is no volume, and takes nothing from anyone. */
+function withSameVolumes({ before, after }: Change): string | null {
+  const [from, to] = [before, after].map(({ volumes = {} }) =>
+    canonicalJson(Object.fromEntries(Object.entries(volumes).filter(([, use]) => use !== SCRATCH))),
+  );
+  return from === to ? null : "change the volumes of %";
+}
+
 function staysInService({ before, after }: Change): string | null {
   return [before, after].some(({ state }) => state === "offline") ? "take % offline, or bring it back" : null;
 }
@@ -86,7 +95,7 @@ const INSTANCE_LIMITS = {
   vcpus: "free",
   spindles: "free",
   disks: "fixed",
-  volumes: "fixed",
+  volumes: withSameVolumes,
   disk_template: "fixed",
   disk_format: "fixed",
   nics: "fixed",

@@ -3,6 +3,7 @@ import { isRecord } from "#shared/lib/json.ts";
 import type { ContainerFiles } from "#shared/model/container-mounts.ts";
 import type { NetworkFields } from "#shared/model/container-network.ts";
 import type { Environment } from "#shared/model/instance-environment.ts";
+import type { VolumeUses } from "#shared/model/volume-mounts.ts";
 import { volumeUsesOf, withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { optionsOf, type Instance } from "#shared/registry/records/instance.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -26,6 +27,7 @@ export interface WorkloadFields extends NetworkFields {
   readonly image?: string;
   readonly env?: Environment;
   readonly files?: ContainerFiles;
+  readonly volumes?: VolumeUses;
   /** A profile may hold a number. */
   readonly params?: Readonly<Record<string, string | number>>;
   readonly nics?: readonly Nic[];

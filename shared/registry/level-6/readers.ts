@@ -57,6 +57,11 @@ export function storesDatabaseChoices({ level }: Pick<RegistryState, "level">): 
   return level > 6;
 }
 
+/** Whether a volume can have a name, can grow by itself, and starts with the files that its container has at its path. */
+export function hasVolumeRecords({ level }: Pick<RegistryState, "level">): boolean {
+  return level > 6;
+}
+
 /** Whether workloads' values are stored encrypted. Agents of 0.6.0 would pass a ciphertext on as it is. */
 export function storesEncryptedValues({ level }: Pick<RegistryState, "level">): boolean {
   return level > 6;

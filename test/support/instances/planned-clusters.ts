@@ -22,6 +22,7 @@ const IMAGES = {
 export const NO_HAPROXY: Partial<HostInstances> = {
   registryImages: [{ kind: "process" }, { kind: "vm" }, { kind: "container" }],
   forwardsPorts: true,
+  containerVolumes: { reports: [] },
 };
 export const HOST = { ...NO_HAPROXY, defaultBalancer: "0.0.0.0" };
 export const openLogins = () => expect.unreachable();

@@ -404,8 +404,11 @@ describe("a container's volumes", () => {
 });
 
 test.each([
-  [{}, ["/data", "/var/log/"]],
-  [{ volumes: { "/var": "1G", "/data/part": "1G", "/dat": "1G" } }, ["/data"]],
+  [{ disk_template: "diskless" }, ["/data", "/var/log"]],
+  [
+    { disk_template: "diskless", volumes: { "/var": "scratch", "/data/part": "scratch", "/dat": "scratch" } },
+    ["/data"],
+  ],
   [{ disks: ["1G"] }, []],
 ])("with %j, a plan and a move warn of the image's volumes %j", (fields, paths) => {
   const cluster = clusterWith();
