@@ -1,4 +1,4 @@
-// oxlint-disable-next-line no-restricted-imports -- reads only /sys
+// oxlint-disable-next-line no-restricted-imports -- reads only /sys and /proc
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 
 const SECTOR_BYTES = 512;
@@ -26,9 +26,10 @@ export class LoopDevice {
     this.#file = `/run/volume-${name}`;
   }
 
+  /** A host that is itself a container may lack /sys/fs/ext4. */
   isMounted(): boolean {
     const device = this.#find();
-    return device !== "" && existsSync(`/sys/fs/ext4/${device}`);
+    return device !== "" && existsSync(`/proc/fs/ext4/${device}`);
   }
 
   /** See the kernel's Documentation/block/stat.rst. */

@@ -126,9 +126,10 @@ replicated)
 	awaitFile nbdfuse.pid nbdfuse
 	stat "volume-$name" >/dev/null # Until then, Linux 6.1 takes its size to be 0.
 	attach --direct-io=on
-	# The loop device zeroes a range by discarding it, and the quorum drops discards. In a container, /sys is read-only.
+	# The loop device zeroes a range by discarding it, and the quorum drops discards.
+	# In a container, sysfs is read-only unless it is mounted for a new network namespace.
 	mkdir sys
-	unshare --mount sh -c "mount -t sysfs sysfs sys || mount --bind /sys sys; echo 0 >sys/block/$device/queue/discard_max_bytes"
+	unshare --mount --net sh -c "mount -t sysfs sysfs sys || mount --bind /sys sys; echo 0 >sys/block/$device/queue/discard_max_bytes"
 	"${unprivileged[@]}" perl heartbeat.pl "$device" 4<&- &
 	echo "$device" >&5
 	;;
