@@ -180,7 +180,7 @@ export function instanceDepartureLosses(state: State, peer: string): Loss[] {
     const { name, replica } = instance;
     if (replica?.host === peer) return dataLoss(`Instance ${name} loses its replica on ${host}.`);
     if (assignedHostOf(instance) !== peer) return [];
-    return hasUnreplicatedData(instance)
+    return hasUnreplicatedData(state, instance)
       ? dataLoss(`Instance ${name} loses its disks, which only ${host} has. The files stay there.`)
       : uptimeLoss(`Instance ${name} stops on ${host}.`);
   });

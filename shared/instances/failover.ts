@@ -74,7 +74,7 @@ export function whyNoFailover(registry: RegistryState, instance: Instance): stri
   const set = volumeSetOfInstance(registry, instance);
   if (set !== null) return whyNoTakeover(registry, set);
   if (isPinned(instance)) return `its disks are only on ${nameOf(registry, host)}`;
-  if (hasUnreplicatedData(instance) && instance.made) {
+  if (hasUnreplicatedData(registry, instance) && instance.made) {
     const { replica } = instance;
     return replica === undefined
       ? "it has no replica"

@@ -337,7 +337,11 @@ export function recreateDisks(
     const what = "recreate the disks of";
     return failedPlan({ kind: "instance_marked", facts: { instance: name, wanted: desired, what } });
   }
-  if (hasLocalDisks(instance) && !hasUnreplicatedData(instance) && !hasLostDisks(view.registry, instance)) {
+  if (
+    hasLocalDisks(instance) &&
+    !hasUnreplicatedData(view.registry, instance) &&
+    !hasLostDisks(view.registry, instance)
+  ) {
     const reason =
       "the instance has an up-to-date disk replica; move it to the replica's host with `muster instances move`";
     return refusedPlan(`rebuild the disks of ${name}`, reason);

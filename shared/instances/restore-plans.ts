@@ -62,7 +62,8 @@ function replaceDisks(
   const fetchOn = (host: Member): StepSpec =>
     hostTaskStep(task, host, { uuid, ...params, ...(notes.length > 0 && { notes }) }, DISK_TASK_TIMEOUT_MS);
   const own = hostOf(view, instance);
-  const isStranded = own !== null && !isHostResponsive(view, own) && hasUnreplicatedData(instance);
+  const isStranded =
+    own !== null && !isHostResponsive(view, own) && hasUnreplicatedData(view.registry, instance);
   if (isStranded || hasLostDisks(view.registry, instance))
     return restoreOnNewHost(view, instance, fetchOn, isStranded ? own : null);
   return onItsHost(view, instance, (host) => [

@@ -30,7 +30,7 @@ import type { IsOverridden } from "./setting-losses.ts";
 import { taskRemovalLosses } from "./task-removal-losses.ts";
 import { expandJob, type PlanningContext } from "./job-planner.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
-import { volumeLosses } from "#shared/instances/volumes/volume-losses.ts";
+import { volumeDepartureLosses, volumeLosses } from "#shared/instances/volumes/volume-losses.ts";
 
 // Forecasts a request's data loss by dry-running the real plan and reducers, and comparing the state before and after.
 // So all API dialects agree, whichever commands they use.
@@ -66,7 +66,11 @@ export function* forecast(given: PlanningContext, intent: Intent, reports: HostR
   if ("command" in intent) return yield* simulateCommands(planning, facts, [intent.command], compare);
   const { departure: peer } = intent;
   return {
-    losses: [...hostRemovalLosses(facts, peer), ...instanceDepartureLosses(registry, peer)],
+    losses: [
+      ...hostRemovalLosses(facts, peer),
+      ...instanceDepartureLosses(registry, peer),
+      ...volumeDepartureLosses(registry, peer),
+    ],
     refusal: null,
   };
 }

@@ -27,6 +27,7 @@ const MOVES_MAX = JOBS_RUNNING_MAX / 2;
 const ATTEMPTS_MAX = 2;
 const REASONS_MAX = 16;
 const REASON_CHARS_MAX = 512;
+const SUBJECTS = { primary: "the primary of ", volume: "the volume ", instance: "" };
 
 const DrainRound = Type.Object({
   what: Type.Literal("drain_host"),
@@ -111,20 +112,20 @@ export function drainPlan(view: ClusterView, job: Job, order: DrainOrder): Drain
   };
 }
 
-/** Chooses the moves to start. Instances wait for the primaries. */
+/** Chooses the moves to start. Instances and volumes wait for the primaries. */
 function nextMoves(
   registry: State,
   waiting: readonly Movable[],
   moving: readonly Workload[],
 ): readonly Movable[] {
-  const kind = [...moving, ...waiting].some((one) => one.kind === "primary") ? "primary" : "instance";
+  const hasPrimaries = [...moving, ...waiting].some(({ kind }) => kind === "primary");
   // Many drains at once must not fill the job queue, but each goes on.
   const queueRoom = Math.max(moving.length === 0 ? 1 : 0, JOBS_LIVE_MAX / 2 - liveJobs(registry).length);
   const room = Math.min(MOVES_MAX - moving.length, queueRoom);
   const groups = moving.map(({ id }) => moveLimitOf(registry, id)?.group);
   const chosen: Movable[] = [];
   for (const one of waiting) {
-    if (chosen.length >= room || one.kind !== kind) break;
+    if (chosen.length >= room || (hasPrimaries && one.kind !== "primary")) break;
     const limit = moveLimitOf(registry, one.id);
     if (limit !== null && groups.filter((group) => group === limit.group).length >= limit.max) continue;
     groups.push(limit?.group);
@@ -147,19 +148,18 @@ function reportOf(
     .filter(({ status }) => status !== "success")
     .map(workloadOf)
     .filter(({ id }) => registry.instances.has(id) && !registry.instances.get(id)?.deleting);
-  const namesOf = (kind: Workload["kind"]) =>
-    moved.filter((one) => one.kind === kind).map(({ name }) => name);
-  const instances = namesOf("instance");
+  const primaries = moved.filter(({ kind }) => kind === "primary");
+  const others = moved.flatMap(({ kind, name }) => (kind === "primary" ? [] : `${SUBJECTS[kind]}${name}`));
   const left = [...remaining, ...failed];
   const more = left.slice(REASONS_MAX).map(({ name }) => name);
   return {
     done: [
-      ...namesOf("primary").map((name) => `moved the primary of ${name} to another host`),
-      ...(instances.length === 0 ? [] : [`moved to other hosts: ${formatNameList(instances)}`]),
+      ...primaries.map(({ name }) => `moved the primary of ${name} to another host`),
+      ...(others.length === 0 ? [] : [`moved to other hosts: ${formatNameList(others)}`]),
     ],
     left: [
       ...left.slice(0, REASONS_MAX).map((one) => {
-        const subject = one.kind === "primary" ? `the primary of ${one.name}` : one.name;
+        const subject = `${SUBJECTS[one.kind]}${one.name}`;
         const outcome = failed.includes(one) ? "left the host, but its move failed" : "was not moved";
         return `${subject} ${outcome}${reasonOf(lastMoves.get(one.id))}`;
       }),

@@ -6,12 +6,16 @@ import { healthCheckOf } from "#shared/scaling-groups/health-check.ts";
 import { batchOf } from "#shared/scaling-groups/reconciler/group-spec.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { moveOperation } from "#shared/instances/host-evacuation.ts";
+import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
+import { moveVolume } from "#shared/instances/volumes/move-plans.ts";
 import { evacuateHost } from "#shared/instances/move-plans.ts";
 import type { OperationPlan } from "#shared/jobs/operation-plan.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
+import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
+import { volumeSetsOf, volumesOn, type NamedVolume } from "#shared/registry/queries/volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -24,8 +28,8 @@ import { databaseOf } from "#shared/registry/queries/databases.ts";
 const MIGRATE = { where: {}, migration: "live", restartName: "OP_INSTANCE_MIGRATE" } as const;
 
 export interface Workload {
-  readonly kind: "primary" | "instance";
-  /** The UUID of the replica set or instance. */
+  readonly kind: "primary" | "instance" | "volume";
+  /** The UUID of the replica set, instance or volume. */
   readonly id: string;
   readonly name: string;
 }
@@ -35,25 +39,38 @@ export interface Movable extends Workload {
   readonly move: () => OperationPlan;
 }
 
-/** Returns a host's primaries, and then its instances. */
+/** Returns a host's primaries, then its instances, and then the volumes that no instance takes along. */
 export function workloadsOn(view: ClusterView, host: MemberId, keepsInstances: boolean): readonly Movable[] {
-  const instances = keepsInstances
-    ? []
-    : [...view.registry.instances.values()]
-        .filter((one) => dependsOn(one, host))
-        .sort((a, b) => byText(a.name, b.name));
-  return [...primariesOn(view, host), ...instances.map((one) => movableInstance(view, one, host))];
+  if (keepsInstances) return primariesOn(view, host);
+  const instances = [...view.registry.instances.values()]
+    .filter((one) => dependsOn(one, host))
+    .sort((a, b) => byText(a.name, b.name));
+  return [
+    ...primariesOn(view, host),
+    ...instances.map((one) => movableInstance(view, one, host)),
+    ...unusedVolumesOn(view, host).map(movableVolume),
+  ];
 }
 
-/** The moves of the instances that fit on another host now, for a dry run. */
+/** The moves of the instances and volumes that fit on another host now, for a dry run. */
 export function* possibleMoves(view: ClusterView, host: MemberId): Steps<readonly OperationPlan[]> {
-  const possible = (yield* evacuateHost(view, host)).filter(({ work }) => work.host !== null);
-  return possible.map((move) => moveOperation(view, move, MIGRATE));
+  const sets = volumeSetsOf(view.registry, volumesOn(view.registry, host).owned);
+  // The users of a volume move together, so one of them stands for all.
+  const followers = new Set(sets.flatMap(({ users }) => users.filter(takesVolumesAlong).slice(1)));
+  const possible = (yield* evacuateHost(view, host)).filter(
+    ({ instance, work }) => work.host !== null && !followers.has(instance),
+  );
+  const volumes = unusedVolumesOn(view, host).filter((one) => moveVolume(view, one).host !== null);
+  return [
+    ...possible.map((move) => moveOperation(view, move, MIGRATE)),
+    ...volumes.map((one) => movableVolume(one).move()),
+  ];
 }
 
 /** Returns the workload that a job of `Movable.move` is about. */
 export function workloadOf({ ops: [op] }: Job): Workload {
-  const { replicaset, name, instance_uuid: uuid, instance_name: instance } = op?.params ?? {};
+  const { replicaset, volume, name, instance_uuid: uuid, instance_name: instance } = op?.params ?? {};
+  if (typeof volume === "string") return { kind: "volume", id: volume, name: String(name) };
   return typeof replicaset === "string"
     ? { kind: "primary", id: replicaset, name: String(name) }
     : { kind: "instance", id: String(uuid), name: String(instance) };
@@ -87,6 +104,25 @@ function movableInstance(view: ClusterView, instance: Instance, from: MemberId):
     return { ...operation, params: { ...operation.params, instance_uuid: id } };
   };
   return { kind: "instance", id, name, move };
+}
+
+/** A drain only waits for a one-off instance. */
+const takesVolumesAlong = (user: Instance): boolean => !user.deleting && runOwnerOf(user) === undefined;
+
+/** Returns one named volume for each of a host's sets that no instance's move takes along. */
+function unusedVolumesOn({ registry }: ClusterView, peer: MemberId): NamedVolume[] {
+  return volumeSetsOf(registry, volumesOn(registry, peer).owned)
+    .filter(({ users }) => !users.some(takesVolumesAlong))
+    .flatMap(({ volumes }) => volumes.find((one): one is NamedVolume => one.name !== undefined) ?? []);
+}
+
+function movableVolume({ id, name }: NamedVolume): Movable {
+  const move = (): OperationPlan => ({
+    name: "VOLUME_MOVE",
+    params: { name, volume: id },
+    ...planOnLeader({ what: "move_volume", volume: id, where: {} }),
+  });
+  return { kind: "volume", id, name, move };
 }
 
 /**

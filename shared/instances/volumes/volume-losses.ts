@@ -1,9 +1,16 @@
 import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
 import { diskRemoval } from "#shared/instances/disk-removal.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
 import { requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { isInSyncOn, labelOf, volumeSetOf } from "#shared/registry/queries/volumes.ts";
+import {
+  isInSyncOn,
+  labelOf,
+  unreplicatedVolumesOn,
+  volumeSetOf,
+  volumesOn,
+} from "#shared/registry/queries/volumes.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Returns the data and uptime that a command for a volume costs. `state` is the registry before it. */
@@ -52,9 +59,26 @@ export function volumeLosses(state: Readonly<RegistryState>, command: Command): 
           `The replica of volume ${labelOf(state, one)} on ${nameOf(state, one.replica.host)} is discarded before ${nameOf(state, to)} gets a copy.`,
         ),
   );
-  const downtime = requestedLoss(
-    "uptime",
-    `${subject} moves to ${nameOf(state, to)}, which restarts ${formatNameList(running)}.`,
-  );
-  return [...discarded, ...(running.length === 0 ? [] : [downtime])];
+  // The text is the same whichever of a set's volumes the command names.
+  const labels = formatNameList(volumes.map((one) => labelOf(state, one)));
+  const moves = volumes.length === 1 ? `Volume ${labels} moves` : `Volumes ${labels} move`;
+  const effect =
+    running.length === 0 ? "and cannot be mounted for a moment" : `which restarts ${formatNameList(running)}`;
+  return [...discarded, requestedLoss("uptime", `${moves} to ${nameOf(state, to)}, ${effect}.`)];
+}
+
+/** Returns the copies that volumes lose if a host leaves the cluster. `instanceDepartureLosses` covers an instance's only one. */
+export function volumeDepartureLosses(state: Readonly<RegistryState>, peer: MemberId): Loss[] {
+  const host = nameOf(state, peer);
+  return [
+    ...unreplicatedVolumesOn(state, peer).map(({ name }) =>
+      requestedLoss(
+        "data",
+        `Volume ${name} is lost, because no host can take it over from ${host} with all its writes. The files stay there.`,
+      ),
+    ),
+    ...volumesOn(state, peer).replicas.map((one) =>
+      requestedLoss("data", `Volume ${labelOf(state, one)} loses its replica on ${host}.`),
+    ),
+  ];
 }

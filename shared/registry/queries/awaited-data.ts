@@ -11,8 +11,10 @@ import { diskOwnerOf, hasLocalDisks } from "./instances.ts";
 import { shardingRoleOf, shardsOf } from "./sharding.ts";
 import { targetsOf } from "./workload-references.ts";
 import { databaseNamed } from "./databases.ts";
+import { mountsNamedVolumes } from "./instance-volumes.ts";
+import { volumesIn } from "./volumes.ts";
 
-// After a recovery, an instance waits until its disks, its databases, and the data of the workloads that it uses are back.
+// After a recovery, an instance waits until its disks, its volumes, its databases, and the data of the workloads that it uses are back.
 
 type State = Readonly<RegistryState>;
 
@@ -38,7 +40,7 @@ export function endOfWait(instance: Instance) {
 
 export function usesData(state: State, instance: Instance): boolean {
   const { addresses, databases } = targetsOf(state, instance);
-  return addresses.length + databases.length > 0 || hasOwnData(instance);
+  return addresses.length + databases.length > 0 || hasOwnData(instance) || mountsNamedVolumes(instance);
 }
 
 const hasOwnData = (instance: Instance): boolean => instance.made && hasLocalDisks(instance);
@@ -50,6 +52,13 @@ export function awaitsDisks({ members }: State, instance: Instance): boolean {
   if (awaitsBackup !== undefined || (fieldsOf(instance).awaitsData === "up" && desired !== "up")) return true;
   const holders = [diskOwnerOf(instance), source, replica?.host];
   return instance.made && !holders.some((peer) => members.get(peer ?? "")?.failedAt === null);
+}
+
+/** A recovery marks every replica as behind, so a named volume is back only with its owner. */
+function awaitedVolumes(state: State, { mounts }: Instance): string[] {
+  return volumesIn(state, mounts)
+    .filter(({ made, host }) => made && state.members.get(host)?.failedAt !== null)
+    .map(({ name }) => `the volume ${name}`);
 }
 
 /** Describes the missing data that an instance reaches through its references, such as `the database shop`. */
@@ -67,9 +76,10 @@ function graphOf(state: State): DataGraph {
     masters,
     configVersions,
     replicaSets,
+    volumes,
     [GROUP_NODES_TOPIC]: groupNodes,
   } = state.topicVersions;
-  const key = [instances, members, masters, configVersions, replicaSets, groupNodes].join();
+  const key = [instances, members, masters, configVersions, replicaSets, volumes, groupNodes].join();
   const known = graphs.get(state);
   if (known?.key === key) return known.graph;
   const graph = new DataGraph(state);
@@ -94,7 +104,10 @@ class DataGraph {
 
   missingFor(instance: Instance): readonly string[] {
     const targets = targetsOf(this.#state, instance);
-    const missing = new Set(targets.databases.flatMap((name) => this.#ofDatabase(name)));
+    const missing = new Set([
+      ...awaitedVolumes(this.#state, instance),
+      ...targets.databases.flatMap((name) => this.#ofDatabase(name)),
+    ]);
     // Iterating a set also visits what is added meanwhile, and a cycle adds nothing.
     const reached = new Set(targets.addresses);
     for (const name of reached) {
@@ -113,6 +126,7 @@ class DataGraph {
     for (const instance of instancesAt(state, name)) {
       if (!isMarked(instance) || instance.deleting) continue;
       if (awaitsDisks(state, instance)) needs.missing.add(`the disks of ${instance.name}`);
+      for (const one of awaitedVolumes(state, instance)) needs.missing.add(one);
       const { databases, addresses } = targetsOf(state, instance);
       for (const one of databases.flatMap((database) => this.#ofDatabase(database))) needs.missing.add(one);
       for (const one of addresses) needs.addresses.add(one);

@@ -6,8 +6,10 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { defineIndex } from "#shared/lib/indexed-map.ts";
 import { mountsNamedVolumes } from "./instance-volumes.ts";
+import { hasStandby, lastCopyHostOf, volumeSetOfInstance } from "./volumes.ts";
 
 type State = Pick<RegistryState, "instances">;
+type DataState = Pick<RegistryState, "instances" | "members" | "volumes" | "tasks">;
 
 const byName = defineIndex(({ name }: Instance) => [name.toLowerCase()]);
 const byDeletion = defineIndex(({ deleting }: Instance) => [deleting && "deleting"]);
@@ -76,8 +78,11 @@ export function missingReplicaReason(instance: Instance, peer: MemberId): string
   return replica.state === "behind" ? "has only an outdated replica of its disks" : null;
 }
 
-export function hasUnreplicatedData(instance: Instance): boolean {
-  return hasLocalDisks(instance) && (instance.replica?.state ?? "behind") === "behind";
+/** Whether an instance's own disks or volumes have writes that only its host has. */
+export function hasUnreplicatedData(state: DataState, instance: Instance): boolean {
+  if (!hasLocalDisks(instance)) return false;
+  const set = volumeSetOfInstance(state, instance);
+  return set === null ? (instance.replica?.state ?? "behind") === "behind" : !hasStandby(state, set);
 }
 
 /**
@@ -90,10 +95,13 @@ export function isPinned(instance: Pick<Instance, "diskTemplate" | "mounts">): b
 }
 
 /** Whether every host that had an instance's disks has left the cluster, or their restore on another is unfinished. */
-export function hasLostDisks({ members }: Pick<RegistryState, "members">, instance: Instance): boolean {
+export function hasLostDisks(state: DataState, instance: Instance): boolean {
   const { made, deleting, source, replica } = instance;
   if (instance.awaitsBackup !== undefined) return !deleting;
   const holders = [diskOwnerOf(instance), source, replica?.host ?? null].filter((peer) => peer !== null);
-  if (holders.length === 0 || holders.some((peer) => members.has(peer))) return false;
-  return hasLocalDisks(instance) && made && !deleting;
+  if (holders.length === 0 || holders.some((peer) => state.members.has(peer))) return false;
+  const set = volumeSetOfInstance(state, instance);
+  return (
+    hasLocalDisks(instance) && made && !deleting && (set === null || lastCopyHostOf(state, set) === null)
+  );
 }

@@ -136,6 +136,28 @@ export function standbyOf(set: VolumeSet): MemberId | null {
   return peer === undefined || lackingOn(set, peer) !== undefined ? null : peer;
 }
 
+/** Returns the member that has a complete replica of all of a set's volumes, even an outdated one, or null. */
+export function lastCopyHostOf({ members }: Pick<RegistryState, "members">, set: VolumeSet): MemberId | null {
+  const made = set.volumes.filter((one) => one.made);
+  const peer = made[0]?.replica?.host ?? "";
+  const isComplete = made.every(({ replica }) => replica?.host === peer && replica.madeAt === undefined);
+  return isComplete && members.has(peer) ? peer : null;
+}
+
+/** Whether another member has all of a set's writes. */
+export const hasStandby = ({ members }: Pick<RegistryState, "members">, set: VolumeSet): boolean =>
+  members.has(standbyOf(set) ?? "");
+
+/** Returns a host's named volumes that no other member could take over with all their writes. */
+export function unreplicatedVolumesOn(
+  state: State & Pick<RegistryState, "members">,
+  peer: MemberId,
+): NamedVolume[] {
+  return volumeSetsOf(state, volumesOn(state, peer).owned)
+    .flatMap((set) => (hasStandby(state, set) ? [] : set.volumes))
+    .filter((one): one is NamedVolume => one.made && one.name !== undefined);
+}
+
 export const memoryOfUsers = (users: Iterable<Instance>): number =>
   [...users].reduce((sum, { wanted: desired, memory }) => sum + (desired === "offline" ? 0 : memory.max), 0);
 

@@ -13,10 +13,12 @@ import type { IdentityStore } from "#agent/ports/cluster-stores.ts";
 import type { JoinTransport, Transport } from "#agent/ports/mesh-transport.ts";
 import { DISSOLVE_CLUSTER_ADVICE } from "#shared/cluster/bootstrap/join-leave-advice-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { instancesByName, hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import { unreplicatedVolumesOn } from "#shared/registry/queries/volumes.ts";
 
 /** Timeout for this host to return to `idle` after its removal from the cluster. */
 const IDLE_MS_MAX = 10_000;
@@ -162,8 +164,16 @@ export class Departure implements DeparturePort, AsyncDisposable {
   }
 
   #requireNoUnreplicatedDisks(peer: MemberId, what: string): void {
-    const instances = instancesByName(this.#deps.registry.state);
-    const bound = instances.filter((one) => hasUnreplicatedData(one) && assignedHostOf(one) === peer);
+    const { state } = this.#deps.registry;
+    const volumes = unreplicatedVolumesOn(state, peer).map(({ name }) => name);
+    if (volumes.length > 0) {
+      const first = this.#deps.membership.isAlive(peer) ? "drain it first" : "bring it back";
+      const reason = `the host stores the only current copy of the volumes ${formatNameList(volumes)}; ${first}, or use --force`;
+      throw new AppError("change_refused", { what, reason });
+    }
+    const bound = instancesByName(state).filter(
+      (one) => assignedHostOf(one) === peer && hasUnreplicatedData(state, one),
+    );
     if (bound.length === 0) return;
     const names = bound.slice(0, REFUSAL_NAMES_MAX).map(({ name }) => name);
     const more = bound.length > names.length ? ` and ${bound.length - names.length} more` : "";

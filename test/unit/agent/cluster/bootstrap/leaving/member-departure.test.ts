@@ -157,6 +157,19 @@ describe("leaving", () => {
     expect(reason).toContain("left its cluster");
   });
 
+  test("requires force until a volume's replica is in sync", async () => {
+    const seen = { id: "v", host: SELF };
+    const volume = { ...seen, name: "uploads", size: 64, grows: false, replicas: 2 } as const;
+    await registry.submit({ type: "volume.create", ...volume }, BY);
+    await registry.submit({ type: "volume.made", ...seen }, BY);
+    await registry.submit({ type: "volume.mirror", ...seen, epoch: 0, to: OTHER }, BY);
+    expect(await rejectionReason(departure.leave(BY))).toContain("only current copy of the volumes uploads");
+    const epoch = registry.state.volumes.get("v")?.replica?.epoch ?? 0;
+    await registry.submit({ type: "volume.caught_up", ...seen, epoch, state: "mirrored" }, BY);
+    await wait(departure.leave(BY));
+    expect(reason).toContain("left its cluster");
+  });
+
   test("the last member cannot leave without `muster leave --force`", async () => {
     await registry.submit({ type: "member.remove", peer: OTHER }, BY);
     steps.length = 0;
