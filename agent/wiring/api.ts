@@ -20,6 +20,7 @@ import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext, Host } from "./host.ts";
 import { buildBootstrap, buildDeparture } from "./member.ts";
 import { AgentMetrics } from "#agent/telemetry/metrics/agent-metrics.ts";
+import { volumeMetrics } from "#agent/telemetry/metrics/volume-metrics.ts";
 import { workloadMetrics } from "#agent/telemetry/metrics/workload-metrics.ts";
 import { openIssues, type LocalWorkloads } from "./issues-and-diagnostics.ts";
 import type {
@@ -241,6 +242,7 @@ function buildServer(
   const own = new EngineStatusCollector({ reports: components.engines, clock });
   const databases = async () => (await own.of([mesh.self])).get(mesh.self) ?? [];
   timings.add(workloadMetrics({ ...components, registry: replica, clock, services, databases }));
+  timings.add(volumeMetrics({ ...components, registry: replica, self: mesh.self }));
   const { passwords, proofs, loginThrottle, ganetiUsers } = credentials;
   const { tokens } = proofs;
   const commandDeps = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };

@@ -167,6 +167,14 @@ groups:
         annotations:
           summary: "Instances are not in their desired state ({{ $labels.state }})"
           description: "Run `muster instances` to see which instances are affected."
+      # A resync is no issue in `muster status`, so MusterIssue does not notice one that never ends.
+      - alert: MusterVolumeResyncSlow
+        expr: max by (job) (muster_volumes{state="syncing"}) > 0
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: "Volumes have had only one current copy for 20 minutes"
+          description: "Run `muster volumes` to see which replicas are behind, and how far their resyncs are."
       - alert: MusterServiceDown
         expr: muster_service_up == 0
         for: 5m

@@ -18,6 +18,7 @@ import { siteCertificateIssues } from "./site-certificates.ts";
 import { unboundedDataIssues } from "./unbounded-data.ts";
 import { uncoveredDataIssues } from "./uncovered-data.ts";
 import { taskIssues } from "./tasks.ts";
+import { volumeIssues } from "./volumes.ts";
 import { workloadIssues } from "./workloads.ts";
 import { heldWorkloadIssues } from "./held-workloads.ts";
 import { isRehearsal } from "#shared/registry/queries/rehearsal.ts";
@@ -39,6 +40,7 @@ const RULES = [
   sharedNameIssues,
   stagedTopologyIssues,
   shardingIssues,
+  volumeIssues,
   workloadIssues,
   taskIssues,
   siteCertificateIssues,

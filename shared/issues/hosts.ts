@@ -21,6 +21,7 @@ import {
   type IssueContext,
 } from "./rule-types.ts";
 import { undrain } from "./remedies.ts";
+import { volumesOn } from "#shared/registry/queries/volumes.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { isVacant } from "#shared/registry/queries/rehearsal.ts";
 
@@ -90,6 +91,7 @@ function hostDownIssues(
     const { peer, name, failedAt, engines = [] } = member;
     const { lastSeenMsAgo, liveness } = membership.view(peer);
     const instances = instancesOn(registry, peer).instances.map((one) => one.name);
+    const volumes = volumesOn(registry, peer).owned.flatMap((one) => one.name ?? []);
     const affected = [
       ...(engines.length === 0
         ? []
@@ -97,6 +99,9 @@ function hostDownIssues(
       ...(instances.length === 0
         ? []
         : [`the ${instances.length === 1 ? "instance" : "instances"} ${formatNameList(instances)}`]),
+      ...(volumes.length === 0
+        ? []
+        : [`the ${volumes.length === 1 ? "volume" : "volumes"} ${formatNameList(volumes)}`]),
     ];
     const times = [lastSeenMsAgo === null ? null : now - lastSeenMsAgo, failedAt].filter((ms) => ms !== null);
     const issue = {

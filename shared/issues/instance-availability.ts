@@ -7,8 +7,15 @@ import { HOST_RESTARTED, type InstanceReport } from "#shared/model/instance-repo
 import { whyNoBackups } from "#shared/model/instance-backups.ts";
 import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { assignedHostOf, hasLostDisks, isPinned } from "#shared/registry/queries/instances.ts";
+import { mountsNamedVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import {
+  assignedHostOf,
+  hasLostDisks,
+  hasUnreplicatedData,
+  isPinned,
+} from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import { volumesOf } from "#shared/registry/queries/volumes.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -196,12 +203,20 @@ function unreachableIssues(
         remedy: "Fix the issues above first. To see what is known about the instance:",
       },
     ];
-  const waits =
-    fault === "silent" && instance.host !== null ? whyNoFailover(context.registry, instance) : null;
+  const { registry } = context;
+  const isStranded = fault === "silent" || (fault === "removed" && volumesOf(registry, instance).length > 0);
+  const waits = isStranded && instance.host !== null ? whyNoFailover(registry, instance) : null;
   if (waits === null) return [issue];
+  if (fault === "removed") {
+    const remedy = "Fix the issue of its volume first. To see the volumes:";
+    return [{ ...issue, meaning: "The instance waits for its volumes.", remedy, command: "muster volumes" }];
+  }
+  // A restore cannot take an instance away from a named volume.
+  const isRestorable =
+    isPinned(instance) && !mountsNamedVolumes(instance) && hasUnreplicatedData(registry, instance);
   const meaning = `The instance waits for its host, because ${waits}.`;
   const remedy =
-    isPinned(instance) && (backupIntervalOf(instance) ?? 0) > 0
+    isRestorable && (backupIntervalOf(instance) ?? 0) > 0
       ? `If the host is permanently lost, \`${restoreCommandOf(instance)}\` restores the newest backup on another. Otherwise bring host ${hostName} back online:`
       : `Bring host ${hostName} back online:`;
   return [{ ...issue, meaning, remedy, command: START_AGENT, on: hostName }];
@@ -265,7 +280,7 @@ function groupIssues(
       ? { remedy, ...recoverNodes({ name, uuid: id }) }
       : {
           remedy:
-            "Instances of a lost host are replaced or restarted elsewhere, unless their disks are there. To see each instance:",
+            "Instances of a lost host are replaced or restarted elsewhere, unless only that host has their data. To see each instance:",
           command: `muster scaling-groups show ${cliNameOrId(name, id)}`,
         }),
   };

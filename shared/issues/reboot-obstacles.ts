@@ -4,6 +4,8 @@ import { placedReplicasOf, type PlacedReplica } from "#shared/databases/plans/pr
 import { whyNotPromotable } from "#shared/databases/plans/switchover.ts";
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, type InstanceView } from "#shared/instances/status-views.ts";
+import { needsOf, placeVolumes } from "#shared/instances/volumes/placement.ts";
+import { redundancyOf, reportOfVolume, switchoverHostOf } from "#shared/instances/volumes/redundancy.ts";
 import { votersBlockingRestart } from "#shared/jobs/rolling-restart.ts";
 import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -17,12 +19,19 @@ import { holdOf } from "#shared/registry/queries/held-workloads.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
+import {
+  labelOf,
+  standbyOf,
+  volumeSetsOf,
+  volumesOn,
+  type VolumeSet,
+} from "#shared/registry/queries/volumes.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { hasIssue } from "./issue-tracking.ts";
 
-// Decides whether a host can go down without an outage. Its shutdown moves the leadership, the primaries and the groups'
-// requests by itself, so they only need somewhere to go.
+// Decides whether a host can go down without an outage. Its shutdown moves the leadership, the primaries, the volumes and
+// the groups' requests by itself, so they only need somewhere to go.
 
 export interface RebootFacts extends ClusterView {
   readonly voters: readonly MemberId[];
@@ -49,6 +58,7 @@ export function rebootObstacles(facts: RebootFacts, host: Member): RebootObstacl
     ...instanceObstacles(facts, running, host),
     ...startingInstances(facts, running),
     ...laggingDisks(facts, running),
+    ...laggingVolumes(facts),
     ...jobsOn(facts, host),
   ];
 }
@@ -158,10 +168,16 @@ const isReady = ({ report }: InstanceView): boolean =>
 
 /** The host's instances that nothing on another host stands in for. */
 function instanceObstacles(
-  { registry }: RebootFacts,
+  facts: RebootFacts,
   running: readonly InstanceView[],
   host: Member,
 ): RebootObstacle[] {
+  const { registry } = facts;
+  const switched = new Set(
+    volumeSetsOf(registry, volumesOn(registry, host.peer).owned)
+      .flatMap((set) => (willSwitchOver(facts, set) ? set.users : []))
+      .filter((one) => runOwnerOf(one) === undefined),
+  );
   const isDraining = liveJobs(registry).some(({ locks }) =>
     locks.some(({ object }) => object === `drains/${host.name}`),
   );
@@ -173,7 +189,7 @@ function instanceObstacles(
   );
   return [...byOwner].flatMap(([owner, all]) => {
     const others = all.filter((one) => one.host?.peer !== host.peer);
-    if (others.length === all.length) return [];
+    if (others.length === all.length || all.some(({ instance }) => switched.has(instance))) return [];
     if ("uuid" in owner) {
       const task = runOwnerOf(owner)?.name;
       if (task !== undefined) return passing(`a run of ${task} has not finished`);
@@ -186,6 +202,20 @@ function instanceObstacles(
       ? []
       : passing(`scaling group ${owner.name} has no ready instance on another host`);
   });
+}
+
+/** Whether the shutdown hands a set over to a host that can run its users, once the other obstacles have passed. */
+function willSwitchOver(facts: RebootFacts, set: VolumeSet): boolean {
+  const states = new Set(set.volumes.map((one) => redundancyOf(facts, set, one).state));
+  if (!states.isSubsetOf(new Set(["redundant", "syncing"]))) return false;
+  const peer = standbyOf(set) ?? "";
+  const report = liveReportOf(facts, peer);
+  if (states.has("syncing") || (peer !== "" && (report === null || report.shutdown !== undefined)))
+    return true;
+  const choice = { beside: set.host, among: new Set([peer]) };
+  return (
+    switchoverHostOf(facts, set) !== null && placeVolumes(facts, needsOf(set, peer), choice).host !== null
+  );
 }
 
 /** The instances that a host has yet to bring back. One that keeps failing is not awaited, nor one that a rollout adds. */
@@ -208,6 +238,19 @@ function laggingDisks({ registry }: RebootFacts, running: readonly InstanceView[
     if (replica?.state !== "behind" || holder === undefined || holder.outOfService === "offline") return [];
     return passing(`the disk replica of ${name} on ${holder.name} is not in sync`);
   });
+}
+
+function laggingVolumes(facts: RebootFacts): RebootObstacle[] {
+  const { registry } = facts;
+  return volumeSetsOf(registry, registry.volumes.values()).flatMap((set) =>
+    set.volumes.flatMap((volume) => {
+      const redundancy = redundancyOf(facts, set, volume);
+      if (redundancy.state !== "syncing") return [];
+      const { why } = reportOfVolume(facts, volume) ?? {};
+      const replica = `the replica of the volume ${labelOf(registry, volume)} on ${nameOf(registry, redundancy.peer)}`;
+      return passing(`${replica} is not in sync${why === undefined ? "" : `: ${why}`}`);
+    }),
+  );
 }
 
 function jobsOn({ registry }: RebootFacts, host: Member): RebootObstacle[] {

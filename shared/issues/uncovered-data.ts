@@ -7,7 +7,7 @@ import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-
 import { storedDatabases, storedDisks, type StoredDisks } from "./stored-data.ts";
 
 // Reports the volumes and disks that the loss of their host would destroy, with one issue for each cause.
-// databases.ts reports a database without a recent backup.
+// databases.ts reports a database without a recent backup, and volumes.ts the named volumes.
 
 const HOUR_MS = 3_600_000;
 

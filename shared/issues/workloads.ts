@@ -1,6 +1,7 @@
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { ownVolumesOf } from "#shared/registry/queries/volumes.ts";
 import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -95,7 +96,7 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
 }
 
 function lostDisksRemedy(context: IssueContext, instance: Instance, host: MemberId) {
-  const { name, uuid, replica } = instance;
+  const { name, uuid, replica = ownVolumesOf(context.registry, uuid)[0]?.replica } = instance;
   const restore = "Mount or restore the disks; the instance then starts automatically.";
   if (!hasCurrentFacts(context, replica === undefined ? [host] : [host, replica.host]))
     return { remedy: `${restore} For details:`, command: `muster instances show ${cliNameOrId(name, uuid)}` };

@@ -55,6 +55,8 @@ const HEALTHY: Series = {
   'muster_database_backup_late{replicaset="r"}': NO,
   'muster_instances{state="stopped"}': YES,
   'muster_instances{state="failed"}': NO,
+  'muster_volumes{state="single"}': YES,
+  'muster_volumes{state="syncing"}': "0x20 1x10",
   'muster_service_up{name="web"}': YES,
   'muster_issues{kind="a",severity="critical"}': NO,
   'muster_issues{kind="b",severity="warning"}': NO,
@@ -105,6 +107,7 @@ const CASES: readonly (readonly [name: string, alert: string | null, Series])[] 
   ["no master", "DatabaseWithoutMaster", { 'muster_database_takes_writes{database="shop",node="1"}': NO }],
   ["no backup of data", "DatabaseBackupLate", { 'muster_database_backup_late{replicaset="r"}': YES }],
   ["a failed instance", "InstancesFailed", { 'muster_instances{state="failed"}': YES }],
+  ["a resync without end", "VolumeResyncSlow", { 'muster_volumes{state="syncing"}': YES }],
   ["a failed service", "ServiceDown", { 'muster_service_up{name="web"}': NO }],
 ];
 
