@@ -147,6 +147,8 @@ export const SHUTDOWN_MS_MAX = 300_000;
 export const SHUTDOWN_STOP_MS_MAX = 900_000;
 /** The part of that in which the leadership and the primaries must move. */
 export const SHUTDOWN_HANDOVER_MS_MAX = 120_000;
+/** How long a host's shutdown waits for a volume's switchover, once its users have stopped. */
+export const SHUTDOWN_SWITCH_MS_MAX = 60_000;
 /** How long a host's shutdown waits for a lost quorum, or for a silent host. */
 export const SHUTDOWN_SILENCE_MS_MAX = 15_000;
 /** The part of the instance lease reserved for killing the instance on an overloaded host. */

@@ -3,7 +3,7 @@ import { whyNoFailover } from "#shared/instances/failover.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import type { AddressTarget } from "#shared/registry/queries/addresses.ts";
 import { holdOf } from "#shared/registry/queries/held-workloads.ts";
-import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { hasVolumes, mountsNamedVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { isLeaving, type ReconciledGroup } from "#shared/registry/queries/reconciled-groups.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
@@ -49,7 +49,8 @@ function instanceOutlook(view: ClusterView, instance: Instance): Outlook {
   const hostReport = host === null ? null : liveReportOf(view, host);
   const isHostGone = hostReport === null || hostReport.shutdown !== undefined;
   if (isHostGone || membership.view(host ?? "").liveness === "suspect") {
-    if (hasVolumes(instance) && whyNoFailover(registry, instance) === null) return "awaited";
+    const usesVolumes = hasVolumes(instance) || mountsNamedVolumes(instance);
+    if (usesVolumes && whyNoFailover(registry, instance) === null) return "awaited";
     if (isHostGone) return "down";
   }
   const { state = "starting", isHeld, port, health, end } = reportOf(view, instance) ?? {};

@@ -1,7 +1,4 @@
 import { raceAbort, raceTimeout } from "#agent/lib/timeouts.ts";
-import type { Clock } from "#agent/ports/clock.ts";
-import type { Log } from "#agent/ports/log.ts";
-import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { hasActiveSiblingElsewhere } from "#shared/scaling-groups/active-siblings.ts";
 import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
@@ -19,20 +16,15 @@ import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
+import { isQuorumGone, switchVolumesOver, type SwitchoverDeps } from "./volume-switchover.ts";
 
 const POLL_MS = 100;
 const TRANSFER_ATTEMPT_MS = 5000;
 
-interface Deps {
-  readonly registry: Pick<Registry, "state" | "status" | "transferLeadership">;
-  readonly membership: Pick<Membership, "view">;
-  readonly clock: Clock;
-  readonly log: Log;
-  readonly self: MemberId;
+interface Deps extends SwitchoverDeps {
+  readonly registry: SwitchoverDeps["registry"] & Pick<Registry, "transferLeadership">;
   /** Resolves once this host's primaries have successors on hosts that stay, or cannot get any. */
   readonly handOverPrimaries: (isStaying: (peer: MemberId) => boolean, signal: AbortSignal) => Promise<void>;
-  /** Stops an instance until this agent exits. */
-  readonly stopInstance: (uuid: string, signal: AbortSignal) => Promise<unknown>;
   /** Whether the load balancer of a host that `isAsked` may still have requests for a node. Never waits. */
   readonly hasRequests: (
     cluster: ScalingGroup,
@@ -42,7 +34,7 @@ interface Deps {
 }
 
 /**
- * Moves this host's roles and traffic away before it reboots or powers off. The whole agent keeps running meanwhile,
+ * Moves this host's roles, traffic and volumes away before it reboots or powers off. The whole agent keeps running meanwhile,
  * and nothing is recorded that the next boot would have to undo.
  */
 export class HostShutdown {
@@ -74,7 +66,12 @@ export class HostShutdown {
       const last = this.#ownNodes().filter(({ instance }) => !this.#withdrawn.has(instance));
       await this.#drain(last, signal);
     });
-    await this.#attempt("stop the instances", SHUTDOWN_STOP_MS_MAX, (signal) => this.#stopInstances(signal));
+    await this.#attempt("stop the instances", SHUTDOWN_STOP_MS_MAX, async (signal) => {
+      const switching = switchVolumesOver(this.#deps, signal);
+      // The volumes' users may need the other instances while they stop, but must not use up those instances' time.
+      await raceTimeout(clock, SHUTDOWN_HANDOVER_MS_MAX, switching, () => undefined);
+      await Promise.all([switching, this.#stopInstances(signal)]);
+    });
     log.info({ ms: Math.round(clock.monotonicMs() - startedMs) }, "the host is ready to shut down");
   }
 
@@ -120,9 +117,7 @@ export class HostShutdown {
     const { registry, clock } = this.#deps;
     for (;;) {
       await clock.sleep(POLL_MS, signal);
-      const { quorum, ageMs } = registry.status();
-      if (!quorum && (ageMs ?? Infinity) >= SHUTDOWN_SILENCE_MS_MAX)
-        throw new Error("the cluster has no quorum");
+      if (isQuorumGone(registry)) throw new Error("the cluster has no quorum");
     }
   }
 

@@ -1,19 +1,27 @@
-import { beforeEach, expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 
 import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
 import { balancerSpecFor, type Backend } from "#shared/scaling-groups/balancer-backends.ts";
-import { SHUTDOWN_HANDOVER_MS_MAX, SHUTDOWN_SILENCE_MS_MAX } from "#shared/lib/limits.ts";
+import {
+  SHUTDOWN_HANDOVER_MS_MAX,
+  SHUTDOWN_SILENCE_MS_MAX,
+  SHUTDOWN_SWITCH_MS_MAX,
+} from "#shared/lib/limits.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { addRun } from "#shared/registry/reducers/run.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
+import { addUser, addVolume } from "#test/support/instances/volume-records.ts";
+import type { RegistryLog } from "#test/support/registry-log.ts";
 
 // Host 2 shuts down. It leads, and runs the instance on port 15001. Host 1 runs the other, and the load balancer.
 
@@ -23,6 +31,7 @@ const DRAIN_MS = 60_000;
 let clock: FakeClock;
 let log: RecordingLog;
 let membership: FakeMembership;
+let registryLog: RegistryLog;
 let state: RegistryState;
 let status: Pick<RegistryStatus, "role" | "quorum" | "ageMs">;
 let handover: PromiseWithResolvers<void>;
@@ -49,7 +58,8 @@ async function pass(ms: number): Promise<void> {
 beforeEach(() => {
   stopped = Promise.withResolvers();
   [clock, log, membership] = [new FakeClock(), new RecordingLog(), new FakeMembership(SELF)];
-  ({ state } = withScalingGroup("senlin.policy.loadbalance-1.0"));
+  registryLog = withScalingGroup("senlin.policy.loadbalance-1.0");
+  ({ state } = registryLog);
   status = { role: "leader", quorum: true, ageMs: 0 };
   [handover, events, inProgress] = [Promise.withResolvers(), [], []];
   place(1, OTHER);
@@ -60,6 +70,10 @@ function beginShutdown(): void {
   const registry = {
     state,
     status: () => ({ ...status, config: { voters: [OTHER, SELF] } }) as unknown as RegistryStatus,
+    submit: async (command: Command) => {
+      events.push(command.type === "volume.move" ? `move to ${command.to}` : command.type);
+      return registryLog.apply(command) as never;
+    },
     transferLeadership: async () => {
       // The first attempt times out.
       if (events.push("transfer") > 1) status = { ...status, role: "follower" };
@@ -170,4 +184,77 @@ test("neither hands over to a host that shuts down too, nor waits for it once it
   membership.setLiveness(OTHER, "suspect");
   await pass(1000);
   expect(events).toEqual(["primaries", "ready"]);
+});
+
+describe("with a volume", () => {
+  const id = "v-data";
+  const switchOver = () =>
+    registryLog.must({ type: "volume.switch", id, term: state.volumes.get(id)?.term ?? 0, to: OTHER });
+  const shutDownOther = () => membership.receive(reportOf(OTHER, { shutdown: { isReboot: false } }));
+
+  beforeEach(() => {
+    addVolume(registryLog, "data", { host: SELF, replica: [OTHER, "mirrored"] });
+    addUser(registryLog, 1, ["data"]);
+    status = { ...status, role: "follower" };
+    handover.resolve();
+  });
+
+  test("switches it over before the other instances stop, however long its users take", async () => {
+    const own = state.instances.values().find(({ host, mounts }) => host === SELF && !mounts) as Instance;
+    state.instances.set(own.uuid, { ...own, stop_timeout_s: 600 });
+    beginShutdown();
+    await pass(SHUTDOWN_SWITCH_MS_MAX + 10_000);
+    expect(events).toEqual(["primaries", `move to ${OTHER}`, "stop i-1"]);
+    stopped.resolve();
+    switchOver();
+    await pass(1000);
+    expect(events.slice(3)).toEqual([`stop ${own.uuid}`, "ready"]);
+  });
+
+  test("ends a run, which the handover would wait for", async () => {
+    const user = state.instances.get("i-1") as Instance;
+    const owner = { kind: "task", id: "t", name: "report" } as const;
+    state.instances.set("i-1", { ...user, owner: { kind: "run", of: owner }, oneOffStarted: true });
+    const instance = { uuid: "i-1", host: SELF, image: "web" };
+    addRun(state, { owner, by: null, dueAt: state.at, status: "running", instance });
+    beginShutdown();
+    await pass(1000);
+    expect(state.instances.get("i-1")?.deleting).toBe(true);
+    expect([...state.runs.values()]).toMatchObject([
+      { status: "failed", reason: expect.stringContaining("shut down") as string },
+    ]);
+  });
+
+  test.each([
+    ["that does not end", SHUTDOWN_SWITCH_MS_MAX + 1000, () => undefined],
+    ["to a host that begins to shut down", 1000, shutDownOther],
+  ])("cancels a switchover %s", async (_name, waitMs, disturb) => {
+    stopped.resolve();
+    beginShutdown();
+    await pass(1000);
+    disturb();
+    await pass(waitMs);
+    expect(events).toEqual(["primaries", `move to ${OTHER}`, "stop i-1", "move to null", "ready"]);
+    expect(state.volumes.get(id)).toMatchObject({ host: SELF, next: null });
+  });
+
+  test.each<[string, () => unknown]>([
+    ["its replica's host shuts down too", shutDownOther],
+    [
+      "the quorum is gone",
+      () => (status = { role: "follower", quorum: false, ageMs: SHUTDOWN_SILENCE_MS_MAX }),
+    ],
+    [
+      "its replica is behind",
+      () => {
+        const epoch = state.volumes.get(id)?.replica?.epoch ?? 0;
+        registryLog.must({ type: "volume.behind", id, host: SELF, epoch });
+      },
+    ],
+  ])("leaves it alone if %s", async (_name, arrange) => {
+    arrange();
+    beginShutdown();
+    await pass(1000);
+    expect(events).toEqual(["primaries", "ready"]);
+  });
 });
