@@ -32,6 +32,7 @@ const INSTANCES = [
   "#agent/privileged/lvm-volumes.ts",
   "#agent/privileged/pause.ts",
   "#agent/privileged/stall-guard.ts",
+  "#agent/privileged/volumes/commands.ts",
 ];
 /** Runs as the database's own user, so it may trust that user's files. Its log is the standard error. */
 const POSTGRES_GUARD = "agent/databases/engines/postgres/guard";

@@ -110,7 +110,7 @@ export const AREAS = {
       ],
       VM_JOURNEYS,
     ),
-  guests: () => files([...VM_AND_CONTAINERS, ...VM_JOURNEYS]),
+  guests: () => files([...VM_AND_CONTAINERS, ...VM_JOURNEYS, "sim/volumes/*"]),
   apis: () => files(["e2e/clients/*", "integration/programs/*", ...SDK_CONTRACTS]),
   dashboard: () => files(["e2e/dashboard/*"]),
   manual: () => files(["e2e/manual/*", "package/systemd/getting-started"]),

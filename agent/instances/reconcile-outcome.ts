@@ -67,7 +67,7 @@ export const RECONCILE_AGAIN: ReconcileOutcome = { state: "starting", settled: f
 /** Waiting for the registry to record the migration's outcome. */
 export const AWAITING_MIGRATION: ReconcileOutcome = { state: "starting", settled: false, waitMs: RETRY_MS };
 /** The instance is woken once its volumes are served. */
-export const AWAITING_VOLUME: ReconcileOutcome = AWAITING_MIGRATION;
+export const AWAITING_VOLUME: ReconcileOutcome = { state: "starting", settled: false, waitMs: RETRY_MS };
 export const GONE: ReconcileOutcome = { state: null, settled: true, waitMs: IDLE_MS };
 export const STANDING_BY: ReconcileOutcome = { ...GONE, isStandby: true };
 export const SERVING_REPLICA: ReconcileOutcome = { ...STANDING_BY, waitMs: LIVENESS_POLL_MS };

@@ -92,7 +92,7 @@ export function whyNoTakeover(registry: RegistryState, set: VolumeSet): string |
   if (lacking !== undefined) {
     const [volume, { replica }] = [`the volume ${labelOf(registry, lacking)}`, lacking];
     if (replica === undefined) return `${volume} is only on ${nameOf(registry, set.host)}`;
-    const fault = replica.state === "behind" ? "behind" : "apart from the other volumes' replicas";
+    const fault = replica.state === "behind" ? "behind" : "away from the other volumes' replicas";
     return `the replica of ${volume} on ${nameOf(registry, replica.host)} is ${fault}`;
   }
   for (const user of set.users) {

@@ -20,7 +20,7 @@ import { HostRanking, type Crowding } from "./host-ranking.ts";
 import { pickFields } from "#shared/lib/pick-fields.ts";
 import { addressesIn, hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
 import { reservedMibOf } from "#shared/registry/queries/instance-volumes.ts";
-import { whyApartFromVolumes } from "#shared/registry/queries/volumes.ts";
+import { whyAwayFromVolumes } from "#shared/registry/queries/volumes.ts";
 
 export interface PlacementConstraints {
   /** Restricts placement to these hosts. */
@@ -148,7 +148,7 @@ export class Allocator {
     const needsFreePort =
       port !== null && known === undefined && specs.among?.size !== 1 && !isPortShared(registry, port);
     const whyNot = (peer: MemberId): string | null =>
-      whyApartFromVolumes(registry, guest.mounts, peer) ??
+      whyAwayFromVolumes(registry, guest.mounts, peer) ??
       (needsFreePort && hasPortInUse(peer)
         ? `has another instance on port ${port}`
         : known === undefined ||

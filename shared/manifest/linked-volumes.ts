@@ -10,7 +10,7 @@ import { clustersNamed, nodesOfCluster } from "#shared/registry/queries/scaling-
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 /** A workload of a manifest that mounts named volumes. A task counts as one instance. */
-export type VolumeUser = Pick<InstanceSpec, "image" | "memory" | "volumes" | "group"> & {
+type VolumeUser = Pick<InstanceSpec, "image" | "memory" | "volumes" | "group"> & {
   readonly host?: string;
   readonly size?: number;
 };

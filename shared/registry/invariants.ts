@@ -172,6 +172,6 @@ function checkVolumes(state: Readonly<RegistryState>, out: string[]): void {
       out.push(`the volume ${id} needs either a name or an instance`);
     if (replica?.host === host) out.push(`both copies of the volume ${id} are on one host`);
     for (const user of usersOf(state, volume))
-      if (user.host !== host) out.push(`${user.name} is apart from the volume ${id}`);
+      if (user.host !== host) out.push(`${user.name} is away from the volume ${id}`);
   }
 }

@@ -73,7 +73,7 @@ export const taskRoutes = defineRoutes("Tasks", (route, deps, app) => {
   route("POST /elastic-clusters/:id/runs", orDeployer(WRITE))
     .describe("prepareCommand", "Start an instance of a scaling group's release for one command", GROUP_PATH)
     .about(
-      "The instance has no disks or volumes. It ends unless a command is attached within a minute of its start.",
+      "The instance has no disks, and only named volumes. It ends unless a command is attached within a minute of its start.",
     )
     .handle(async (request, reply) => {
       const group = requireGroup(queries, request);

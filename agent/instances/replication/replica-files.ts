@@ -10,7 +10,7 @@ interface ReplicaFiles {
   readonly madeAt: number | undefined;
   /** Whether the files may hold acknowledged writes that the owner never had, and must keep them. */
   readonly isGuarded: boolean;
-  /** Tells the operator how to discard such writes. */
+  /** Says how to discard such writes. */
   readonly remedy: string;
   /** Removes the files together with their history. */
   readonly remove: () => Promise<void>;

@@ -29,7 +29,7 @@ import {
 const QUORUM_TIMEOUT_MS = 5000;
 const STALL_MS = 60_000;
 
-export interface OpenedReplica extends Pick<Static<typeof OpenResponse>, "port" | "wasWhole"> {
+interface OpenedReplica extends Pick<Static<typeof OpenResponse>, "port" | "wasWhole"> {
   readonly disks: InstancePaths["disks"];
   /** Holds the writer history. */
   readonly directory: string;

@@ -59,7 +59,7 @@ export interface CopyFile {
   sync(volume: Volume): Promise<void>;
 }
 
-export interface ReplicaSession {
+interface ReplicaSession {
   readonly port: number;
   /** Resolves once the replica equals this host's copy. `writer` is null if nothing writes to that. */
   catchUp(writer: Guest | null, progress: Progress): Promise<void>;

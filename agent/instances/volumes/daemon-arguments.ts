@@ -9,7 +9,7 @@ export const OWN_NODE = "own";
 export const EXPORT = { type: "nbd", id: "volume", name: "volume", writable: true } as const;
 
 interface Options {
-  /** Labels the monitor's socket, so that the agent can tell this daemon from its predecessor. */
+  /** Labels the monitor's socket, so that the agent can distinguish this daemon from its predecessor. */
   readonly generation: string;
   /** Whether the file's file system supports `O_DIRECT`. */
   readonly isDirect: boolean;

@@ -23,7 +23,7 @@ const { O_DIRECT, O_NOFOLLOW, O_NONBLOCK, O_RDONLY, O_WRONLY } = constants;
 const ROLES = { plain: "plain", alone: "replicated", mirrored: "replicated", replica: "replica" } as const;
 const PAUSE_TIMEOUT_MS = 5000;
 /** How long writes wait for a replica: if its heartbeat fails, if that fails while nothing is written, and otherwise. */
-const PATIENCE_MS = { stuck: 1200, idle: 2500, responsive: 10_000 };
+const TIMEOUT_MS = { stuck: 1200, idle: 2500, responsive: 10_000 };
 
 /** Kept from a start to the stop, so that the next agent finds the processes. */
 const Started = Type.Object({
@@ -198,13 +198,11 @@ export class StockDataPath implements DataPath, Disposable {
     if (hasProgressed || pending === 0 || this.#pauses > 0) this.#noteProgress();
     const stuckMs = nowMs - this.#progress.atMs;
     if (this.#silentSinceMs !== null)
-      return stuckMs >= PATIENCE_MS.stuck || nowMs - this.#silentSinceMs >= PATIENCE_MS.idle
-        ? "replica"
-        : null;
-    if (stuckMs < PATIENCE_MS.responsive) return null;
+      return stuckMs >= TIMEOUT_MS.stuck || nowMs - this.#silentSinceMs >= TIMEOUT_MS.idle ? "replica" : null;
+    if (stuckMs < TIMEOUT_MS.responsive) return null;
     // The replica's disk hangs, unless this host's own does.
     const probe = this.#directory.below("probe").write("");
-    return (await Promise.race([probe.then(() => true), sleep(PATIENCE_MS.stuck, false)])) ? "replica" : null;
+    return (await Promise.race([probe.then(() => true), sleep(TIMEOUT_MS.stuck, false)])) ? "replica" : null;
   }
 
   /** Runs volume-file-system.sh. */

@@ -34,7 +34,7 @@ import { Handovers } from "./handovers.ts";
 import { HostDowntimes } from "./host-downtimes.ts";
 import { LocalVolume } from "./local-volume.ts";
 import { commit, seenOf } from "./mirror.ts";
-import type { Demands } from "./owned-volume.ts";
+import type { Constraints } from "./owned-volume.ts";
 import { meshReplicaLink } from "./replica-link.ts";
 import { ReplicationTools } from "./replication-tools.ts";
 import { Takeovers } from "./takeovers.ts";
@@ -197,7 +197,7 @@ export class HostVolumes implements AsyncDisposable {
       holdUsers: (signal) => this.#holdUsers(volume, signal),
       whyWithdrawn: () => {
         const term = registry.state.volumes.get(id)?.term;
-        const { isLeaving, isSuspended } = this.#demandsOf(volume);
+        const { isLeaving, isSuspended } = this.#constraintsOf(volume);
         if (term === undefined || isSuspended) return "the volume is being deleted or restored";
         return isLeaving || term !== volume.term ? "the volume is moving to another host" : null;
       },
@@ -243,7 +243,7 @@ export class HostVolumes implements AsyncDisposable {
   #require(volumes: readonly Volume[]): Volume[] {
     const awaited = volumes.filter(({ id }) => {
       const { reconciler, isReady } = this.#volumeOf(id);
-      reconciler.owned.demand();
+      reconciler.owned.request();
       if (!isReady) reconciler.wake();
       return !isReady;
     });
@@ -257,7 +257,7 @@ export class HostVolumes implements AsyncDisposable {
     return awaited;
   }
 
-  #demandsOf({ id, of }: Volume): Demands {
+  #constraintsOf({ id, of }: Volume): Constraints {
     return {
       isLeaving: this.#handovers.isLeaving(id),
       isSuspended:
@@ -320,7 +320,7 @@ export class HostVolumes implements AsyncDisposable {
         canReplicate: () => this.#tools.whyMissing === null,
         isUp: (peer) => this.#downtimes.downMs(peer) === null,
         replicaHostOf: (volume) => this.#replicaHostOf(volume),
-        demandsOf: (volume) => this.#demandsOf(volume),
+        constraintsOf: (volume) => this.#constraintsOf(volume),
         hasRunningUser: async (volume) =>
           (await Promise.all(uuidsOf(volume).map((uuid) => users.isRunning(uuid)))).includes(true),
         killUsers: async (volume) => {

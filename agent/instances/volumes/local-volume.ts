@@ -69,8 +69,10 @@ export class LocalVolume implements AsyncDisposable {
   get isReady(): boolean {
     const volume = this.#owned;
     if (volume === undefined || !this.#isServed || !this.path.isAlive()) return false;
-    const { isSuspended, isLeaving } = this.#deps.demandsOf(volume);
-    return !isSuspended && !isLeaving && !this.#growth.isPending(volume) && !this.reconciler.owned.isStopping;
+    const { isSuspended, isLeaving } = this.#deps.constraintsOf(volume);
+    const { owned } = this.reconciler;
+    const isChanging = this.#growth.isPending(volume) || owned.isStopping || owned.isOutdated(volume);
+    return !isSuspended && !isLeaving && !isChanging;
   }
 
   get report(): VolumeReport | null {

@@ -28,7 +28,7 @@ export interface OwnerDeps extends MirrorDeps {
 }
 
 /** What others need of a volume besides serving it. */
-export interface Demands {
+export interface Constraints {
   /** Its files are being replaced or deleted, so it must leave them alone. */
   readonly isSuspended: boolean;
   /** It is being handed over, so it must serve no new user. */
@@ -67,25 +67,33 @@ export class OwnedVolume {
   }
 
   /** Asks for the volume to be served. */
-  demand(): void {
+  request(): void {
     this.#usedMs = this.#deps.clock.monotonicMs();
     if (this.#deps.path.setup === null) this.#awaitedMs ??= this.#usedMs;
   }
 
+  /** Whether it is served without replication for a reason that has ceased, and no user prevents a change. */
+  isOutdated(volume: Volume): boolean {
+    const { path } = this.#deps;
+    const isPlain = path.setup?.mode === "plain" && this.whyPlain === undefined;
+    return isPlain && this.#isToReplicate(volume) && !this.isGrowing && !path.isMounted();
+  }
+
   /** Takes the next step, and returns the time until the one after it. */
-  async step(volume: Volume, demands: Demands, signal: AbortSignal): Promise<number> {
+  async step(volume: Volume, constraints: Constraints, signal: AbortSignal): Promise<number> {
     const { path, clock } = this.#deps;
     // An own volume's record that is not made yet has replaced the one under which the file is served.
     if (path.setup !== null && (path.setup.mode === "replica" || !volume.made || !path.isAlive()))
       await this.abort(volume);
     if (path.isMounted()) this.#usedMs = clock.monotonicMs();
     const isNeeded =
-      !demands.isSuspended && !demands.isLeaving && clock.monotonicMs() - this.#usedMs < LINGER_MS;
+      !constraints.isSuspended && !constraints.isLeaving && clock.monotonicMs() - this.#usedMs < LINGER_MS;
     if (!isNeeded) this.#awaitedMs = null;
-    if (path.setup === null) return this.#stepStopped(volume, { ...demands, isNeeded }, signal);
+    if (path.setup === null) return this.#stepStopped(volume, { ...constraints, isNeeded }, signal);
     // A resync that is under way is not begun again.
-    const isResyncing = this.resyncs.volume !== null && !demands.isSuspended;
-    if (isNeeded || isResyncing || this.isGrowing || path.isMounted()) return this.#stepServed(volume);
+    const isResyncing = this.resyncs.volume !== null && !constraints.isSuspended;
+    const isInUse = isNeeded || isResyncing || this.isGrowing || path.isMounted();
+    if (isInUse && !this.isOutdated(volume)) return this.#stepServed(volume);
     this.isStopping = true;
     try {
       await this.resyncs.cancel();
@@ -142,15 +150,15 @@ export class OwnedVolume {
 
   async #stepStopped(
     volume: Volume,
-    demands: Demands & { readonly isNeeded: boolean },
+    constraints: Constraints & { readonly isNeeded: boolean },
     signal: AbortSignal,
   ): Promise<number> {
     const { registry, file, hasRunningUser } = this.#deps;
     const resyncing = this.resyncs.volume;
-    if (demands.isSuspended || (resyncing !== null && !isSameCopy(resyncing, volume)))
+    if (constraints.isSuspended || (resyncing !== null && !isSameCopy(resyncing, volume)))
       await this.resyncs.cancel();
-    this.hasOwnFault &&= !demands.isSuspended;
-    if (demands.isSuspended) return WAIT_MS.busy;
+    this.hasOwnFault &&= !constraints.isSuspended;
+    if (constraints.isSuspended) return WAIT_MS.busy;
     if (this.#isPlainInUse !== false)
       this.#isPlainInUse = volume.of !== undefined && (await hasRunningUser(volume));
     const { state, usedMib } = await file.inspect(volume);
@@ -168,12 +176,12 @@ export class OwnedVolume {
     this.hasOwnFault = state !== "whole" && !isEmptied;
     if (this.hasOwnFault) throw new Error("its file on this host is lost or damaged");
     if (await this.#placeReplica(volume)) return 0;
-    if (demands.isNeeded && !this.#awaitsReplica(volume, usedMib)) {
+    if (constraints.isNeeded && !this.#awaitsReplica(volume, usedMib)) {
       await this.#serve(volume, signal);
       return 0;
     }
     await this.#resyncIfBehind(volume);
-    return volume.replica?.state === "behind" || demands.isLeaving ? WAIT_MS.busy : WAIT_MS.idle;
+    return volume.replica?.state === "behind" || constraints.isLeaving ? WAIT_MS.busy : WAIT_MS.idle;
   }
 
   /** A new volume's first write should reach both copies. */
@@ -185,13 +193,17 @@ export class OwnedVolume {
     return replica.madeAt !== undefined && clock.monotonicMs() - this.#awaitedMs < EARLY_REPLICA.ms;
   }
 
+  #isToReplicate({ replicas }: Volume): boolean {
+    return replicas > 1 && this.#deps.canReplicate();
+  }
+
   async #serve(seen: Volume, signal: AbortSignal): Promise<void> {
-    const { registry, canReplicate, isUp } = this.#deps;
+    const { registry, isUp } = this.#deps;
     await this.resyncs.cancel();
     const volume = registry.state.volumes.get(seen.id);
     if (volume?.term !== seen.term) return;
     const { size, replica } = volume;
-    const isPlain = volume.replicas === 1 || !canReplicate() || this.#failedStarts >= STARTS_MAX;
+    const isPlain = !this.#isToReplicate(volume) || this.#failedStarts >= STARTS_MAX;
     const isEqual = replica?.state === "equal";
     try {
       if (isPlain) await this.#mirror.startAlone(volume, { mode: "plain", size });

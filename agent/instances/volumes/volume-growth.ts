@@ -14,6 +14,8 @@ const MIB = 2 ** 20;
 const RETRY_MS = 60_000;
 /** A volume that is written to is measured this often, and sooner, but no more often than `soonest`, if it may be full. */
 const MEASURE_MS = { usual: 300_000, soonest: 2000, full: 30_000 };
+/** A measurement is outdated once this much has been written. */
+const OUTDATED_BYTES = 32 * MIB;
 const UNMOUNT = { everyMs: 50, times: 200 };
 
 interface Deps {
@@ -95,7 +97,11 @@ export class VolumeGrowth {
   async #growIfFull(volume: Volume): Promise<void> {
     const { registry, membership, path, clock } = this.#deps;
     const [{ bytes: written }, atMs] = [path.device.writes(), clock.monotonicMs()];
-    if (!path.isMounted() || !this.#isMeasurementDue(volume, written, atMs)) return;
+    if (!path.isMounted()) {
+      if (written - (this.#measured?.written ?? 0) >= OUTDATED_BYTES) this.usedMib = undefined;
+      return;
+    }
+    if (!this.#isMeasurementDue(volume, written, atMs)) return;
     // Also a failed measurement is not repeated at once.
     this.#measured = { fullness: 0, ...this.#measured, atMs, written };
     const numbers = (await path.fileSystem({ to: "measure" })).split(" ").map(Number);
@@ -106,7 +112,7 @@ export class VolumeGrowth {
     if (!volume.grows || !(fullness >= GROW_AT) || this.#checked.untilMs !== Infinity) return;
     const size = grownSizeOf({ registry: registry.state, membership }, volume);
     this.why =
-      size > volume.size ? undefined : "it is nearly full, and its hosts have no room for it to grow";
+      size > volume.size ? undefined : "it is nearly full, and its hosts have no space for it to grow";
     if (size > volume.size) await commit(registry, { type: "volume.change", id: volume.id, size });
   }
 
@@ -117,6 +123,7 @@ export class VolumeGrowth {
     // Small files use up inodes twice as fast as blocks.
     const mayBeFull = grows && fullness + (2 * (written - before)) / (size * MIB) >= GROW_AT;
     if (grows && fullness >= GROW_AT) return nowMs - atMs >= MEASURE_MS.full;
-    return written !== before && nowMs - atMs >= (mayBeFull ? MEASURE_MS.soonest : MEASURE_MS.usual);
+    const usual = written - before >= OUTDATED_BYTES ? MEASURE_MS.full : MEASURE_MS.usual;
+    return written !== before && nowMs - atMs >= (mayBeFull ? MEASURE_MS.soonest : usual);
   }
 }

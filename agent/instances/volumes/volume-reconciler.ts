@@ -11,7 +11,7 @@ import type { Replica } from "#shared/registry/records/replica.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
 import type { Setup } from "./copy-interface.ts";
 import { commit, seenOf } from "./mirror.ts";
-import { OwnedVolume, type Demands, type OwnerDeps } from "./owned-volume.ts";
+import { OwnedVolume, type Constraints, type OwnerDeps } from "./owned-volume.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const WAIT_MS = { mounted: 250, standby: 5000, unused: 600_000 };
@@ -20,7 +20,7 @@ const BACKOFF_MS = { first: 250, delayed: 1000, most: 5000 };
 export interface ReconcilerDeps extends Omit<OwnerDeps, "wake"> {
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
   readonly self: MemberId;
-  readonly demandsOf: (volume: Volume) => Demands;
+  readonly constraintsOf: (volume: Volume) => Constraints;
   /** Removes this host's files of the volume. Returns false if it must keep them. */
   readonly removeCopy: () => Promise<boolean>;
   /** Called after each step. `isGone` says that nothing of the volume remains on this host. */
@@ -108,12 +108,12 @@ export class VolumeReconciler implements AsyncDisposable {
 
   /** Returns the time until the next step, or null if there is none. */
   async #step(signal: AbortSignal): Promise<number | null> {
-    const { registry, self, demandsOf } = this.#deps;
+    const { registry, self, constraintsOf } = this.#deps;
     if (!this.#isCurrent && registry.state.cluster !== null)
       await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
     this.#isCurrent = registry.state.cluster !== null;
     const volume = registry.state.volumes.get(this.#id);
-    if (volume?.host === self) return this.owned.step(volume, demandsOf(volume), signal);
+    if (volume?.host === self) return this.owned.step(volume, constraintsOf(volume), signal);
     this.owned.hasOwnFault = false;
     return volume?.replica?.host === self
       ? this.#stepReplica(volume, volume.replica)

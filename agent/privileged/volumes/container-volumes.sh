@@ -32,7 +32,7 @@ fillVolume() {
 		mkdir "$partial"
 		[ -z "$2" ] || inDirectory disk0 "$2" - cp --archive --one-file-system . "$partial" || code=$?
 		((code == 0 || code == 3)) || return 125
-		if [ -e "$data" ] && isEmpty "$partial"; then
+		if [ -e "$data" ] && [ "$(stat --format=%u "$data")" != "$first" ] && isEmpty "$partial"; then
 			rmdir "$partial"
 			return
 		fi
@@ -65,10 +65,10 @@ prepareVolume() {
 		fi
 	done
 	# A subdirectory is not what the image has at that path.
-	{
-		flock 9
-		fillVolume "$2" "$([ "$4" != . ] || printf %s "$3")"
-	} 9<"$2"
+	exec 9<"$2"
+	flock 9
+	fillVolume "$2" "$([ "$4" != . ] || printf %s "$3")"
+	exec 9<&-
 	mkdir "/run/volume$1"
 	inDirectory "$2/data" "$4" create mount --no-canonicalize --bind . "/run/volume$1" || {
 		echo "muster: $4 is not a directory in the volume of $3" >&2

@@ -1,7 +1,7 @@
 #!/usr/bin/perl
 # Reads from a mirrored volume's replica every second, with or without an agent. The replica's host takes over only
 # after these reads have stopped, and this script ends the volume's service when they have failed for as long; see
-# OWNER_SILENCE_MS in shared/instances/volumes/takeover.ts. The file `silent` tells the agent that the last one failed.
+# OWNER_SILENCE_MS in shared/instances/volumes/takeover.ts. The file `silent` shows the agent that the last one failed.
 #
 #   heartbeat.pl LOOP_DEVICE
 use strict;

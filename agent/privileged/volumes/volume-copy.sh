@@ -122,6 +122,7 @@ replicated)
 		--filter=pause --filter=retry --filter=truncate nbd socket=/run/control/store.sock export=volume \
 		pause-control=/run/control/pause.sock retries=1000000000 retry-delay=1 retry-exponential=no truncate=$DEVICE_SIZE &
 	awaitFile daemons/nbdkit.pid nbdkit
+	"${unprivileged[@]}" chmod 770 control/pause.sock # nbdkit sets its own umask.
 	nbdfuse --pidfile nbdfuse.pid --connections 1 "volume-$name" --unix daemons/front.sock &
 	awaitFile nbdfuse.pid nbdfuse
 	stat "volume-$name" >/dev/null # Until then, Linux 6.1 takes its size to be 0.

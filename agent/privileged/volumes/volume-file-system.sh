@@ -6,7 +6,7 @@
 # - grow MIB: prints `mounted` if the kernel cannot grow it while it is in use, and it is.
 set -euo pipefail
 name=$1 ids=$2
-# shellcheck source=volume-device.sh
+# shellcheck source-path=SCRIPTDIR
 . "${0%/*}/volume-device.sh"
 
 mount -t tmpfs -o mode=755 volume /run

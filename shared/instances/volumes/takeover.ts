@@ -7,7 +7,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 // registry refuses a takeover that would lose a write, and the former owner can acknowledge none afterwards.
 
 /** An owner whose replica has not responded for this long stops its users; see agent/privileged/volumes/heartbeat.pl. */
-export const OWNER_SILENCE_MS = 8000;
+const OWNER_SILENCE_MS = 8000;
 /** Volumes that nothing needs now stay with an owner whose agent merely restarts. */
 const UNUSED_MS = 60_000;
 

@@ -13,10 +13,7 @@ import { tasksUsing, usersOf, volumesIn } from "./volumes.ts";
 type State = Readonly<RegistryState>;
 
 /** Returns the `volumes` of a group's desired release. */
-export function volumeUsesOfGroup(
-  { profiles }: State,
-  { profile }: Pick<ScalingGroup, "profile">,
-): VolumeUses {
+function volumeUsesOfGroup({ profiles }: State, { profile }: Pick<ScalingGroup, "profile">): VolumeUses {
   const { properties } = profiles.get(profile)?.spec ?? {};
   const uses = isRecord(properties) ? properties["volumes"] : undefined;
   return uses !== undefined && Value.Check(VolumeUses, uses) ? uses : {};

@@ -178,11 +178,11 @@ export function volumeLoadOf(state: State, peer: MemberId): VolumeLoad {
 }
 
 /** Returns why an instance with these volumes cannot be on a host, as a phrase to follow its name, or null if it can. */
-export function whyApartFromVolumes(
+export function whyAwayFromVolumes(
   state: Volumes,
   uses: VolumeUses | undefined,
   peer: MemberId | null,
 ): string | null {
-  const apart = namedMountsIn(uses).find(({ volume }) => volumeNamed(state, volume)?.host !== peer);
-  return apart === undefined ? null : `does not have the volume ${apart.volume}`;
+  const away = namedMountsIn(uses).find(({ volume }) => volumeNamed(state, volume)?.host !== peer);
+  return away === undefined ? null : `does not have the volume ${away.volume}`;
 }

@@ -51,7 +51,7 @@ import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.
 import { STOP_S_DEFAULT, stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import { Mounts, mountsIn } from "#shared/model/volume-mounts.ts";
-import { whyApartFromVolumes } from "#shared/registry/queries/volumes.ts";
+import { whyAwayFromVolumes } from "#shared/registry/queries/volumes.ts";
 import { syncOwnVolumes } from "./own-volumes.ts";
 import { newReplica, swapped } from "./replica-states.ts";
 
@@ -467,7 +467,7 @@ export function checkMounts(
   const { name, host, mounts } = instance;
   const rule = whyNoNamedVolumes(instance);
   if (rule !== null) return refuse("bad_request", { field: "volumes", rule });
-  const reason = whyApartFromVolumes(state, mounts, host);
+  const reason = whyAwayFromVolumes(state, mounts, host);
   const subject = host === null ? "a host that is chosen later" : nameOf(state, host);
   return reason === null
     ? null

@@ -11,6 +11,7 @@ import {
   CONTAINER_SKIP_REASON,
   makeRootArchive,
 } from "#test/support/instances/container-image.ts";
+import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 // Imports and exports of volumes, through an agent other than the owner's.
 
@@ -34,7 +35,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)("imports and exports of volumes"
     typed(
       `muster volumes create ${name} --size 64M --host ${owner.name}; muster volumes import ${name} source`,
     );
-  const namesIn = (name: string) => typed(`muster volumes export ${name} - | tar -t | sort`);
+  const namesIn = (name: string) => typed(`${mentioned("muster volumes export")} ${name} - | tar -t | sort`);
   /** Counts the processes of the owner's helper containers. */
   const helpers = async (): Promise<number> => {
     const pids = (await readdir("/proc")).filter((name) => /^\d+$/.test(name));
@@ -67,6 +68,20 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)("imports and exports of volumes"
     await typed(SOURCE);
   });
   afterAll(() => stack.disposeAsync());
+
+  test("the guide's commands create, fill, grow, export and delete a volume", async () => {
+    const docker = { "/var/lib/docker/volumes/shop_uploads/_data": "source" };
+    await typed(printed("VOLUMES", "muster volumes create", docker));
+    expect(await typed(printed("VOLUMES", "muster volumes list", { "40G": "11G" }))).toMatch(
+      /^uploads +10\.0 GiB/m,
+    );
+    expect(await shown("uploads")).toMatchObject({ size_mb: 11 * 1024, users: [] });
+    expect(await typed("tar -xOf uploads.tar.gz ./deep/file ./hard; rm uploads.tar.gz")).toBe("first\n");
+    await expect(typed(`${mentioned("muster volumes delete")} uploads </dev/null`)).rejects.toThrow(
+      "--force",
+    );
+    expect(await typed("muster volumes delete uploads --force; muster volumes")).toContain("no volumes");
+  });
 
   test("a directory keeps its owners, modes, links and times, also in a container and after a move", async () => {
     await filled("uploads");

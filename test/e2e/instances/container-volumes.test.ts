@@ -16,6 +16,8 @@ import {
   CONTAINER_SKIP_REASON,
   makeRootArchive,
 } from "#test/support/instances/container-image.ts";
+import { mentioned } from "#test/support/manual/doc-commands.ts";
+import type { VolumeDetail } from "#shared/contract/volumes.ts";
 
 // Containers with named and own volumes on three agents, with the programs that replicate them.
 
@@ -42,6 +44,11 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)("volumes of containers", () => {
   const apply = async (manifest: object, flags = ""): Promise<string> => {
     await writeFile(join(root, "cluster.json"), JSON.stringify(manifest));
     return typed(`muster apply -f cluster.json ${flags}`);
+  };
+  const lose = async (agent: AgentProcess): Promise<void> => {
+    lost = agent;
+    await agent.stop("SIGKILL");
+    await killProcessesUnder(agent.dir);
   };
   /** Returns the last event about each volume's replica. */
   const replicaEvents = async (...volumes: string[]) => {
@@ -102,14 +109,38 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)("volumes of containers", () => {
       ),
     ).toBe("first\nown");
 
-    lost = second;
-    await second.stop("SIGKILL");
-    await killProcessesUnder(second.dir);
+    await lose(second);
     await expect
       .poll(() => inside("web", "cat /etc/a/b/file /own/file").catch(String), LONG)
       .toBe("second\nmore");
     await expect.poll(() => inside("worker", "cat /part/file").catch(String), LONG).toBe("second");
     await second.start();
     await untilRedundant("uploads", "web:/own");
+  });
+
+  test("a replica that is behind takes over only by force", async () => {
+    lost = null;
+    const shop = { image: "box", stop_timeout_s: 1, volumes: { "/data": "orders" } };
+    await apply({ volumes: { orders: { size: "64M" } }, scaling_groups: { shop } });
+    await inside("shop-1", "echo older >/data/file; sync");
+    await untilRedundant("orders");
+
+    const volume = async () => JSON.parse(await typed("muster volumes show orders --json")) as VolumeDetail;
+    const { host, replica_host } = await volume();
+    const [owner, replica] = [host, replica_host].map((name) => agents.find((one) => one.name === name)) as [
+      AgentProcess,
+      AgentProcess,
+    ];
+    await lose(replica);
+    await inside("shop-1", "echo newer >/data/file; sync");
+    await lose(owner);
+    await replica.start();
+    await expect
+      .poll(() => typed("muster status || true"), LONG)
+      .toContain("muster volumes move orders --force");
+    await expect(typed("muster volumes move orders")).rejects.toThrow("only an outdated replica");
+    await typed(mentioned("muster volumes move NAME --force", { NAME: "orders" }));
+    expect(await volume()).toMatchObject({ host: replica.name });
+    await expect.poll(() => inside("shop-1", "cat /data/file").catch(String), LONG).toBe("older");
   });
 });

@@ -12,14 +12,22 @@ import { VOLUME_SKIP_REASON, VolumePair, type Copy } from "#test/support/instanc
 const SOON = { timeout: 20_000, interval: 50 };
 const WRITE = "dd if=/dev/urandom of=file bs=64k count=16 conv=fsync status=none";
 
-const mirrored = async (...args: Parameters<typeof VolumePair.create>) => (await VolumePair.create(...args)).mirror();
-const areEqual = ({ owner, replica }: VolumePair): boolean => spawnSync("cmp", ["--silent", owner.file, replica.file]).status === 0;
+const mirrored = async (...args: Parameters<typeof VolumePair.create>) =>
+  (await VolumePair.create(...args)).mirror();
+const areEqual = ({ owner, replica }: VolumePair): boolean =>
+  spawnSync("cmp", ["--silent", owner.file, replica.file]).status === 0;
 const untilFault = ({ path }: Copy, fault: string) => expect.poll(() => path.fault(), SOON).toBe(fault);
 
 /** Starts a write that a fault holds, once the volume is mounted. */
 async function heldWrite(copy: Copy, fault: () => unknown) {
   const running = copy.run(`touch first; sync -f first; echo mounted; read -r _; ${WRITE}`);
-  const state = { isDone: false, ended: running.then(() => "written", () => "failed") };
+  const state = {
+    isDone: false,
+    ended: running.then(
+      () => "written",
+      () => "failed",
+    ),
+  };
   void state.ended.then(() => (state.isDone = true));
   await new Promise((resolve) => running.child.stdout?.once("data", resolve));
   await fault();
@@ -47,24 +55,36 @@ describe.skipIf(VOLUME_SKIP_REASON !== null)("a volume's data path", () => {
     ["stopped", (replica: Copy) => replica.signal("qemu-nbd", "SIGSTOP")],
     ["full", (replica: Copy) => replica.refuseWrites("qemu-nbd")],
     ["gone", (replica: Copy) => replica.path.stop()],
-  ])("with the replica %s, a write waits until the owner goes on alone, which records what it changes", async (_, fault) => {
-    await using pair = await mirrored();
-    const { owner, replica, size } = pair;
-    const write = await heldWrite(owner, () => fault(replica));
-    await untilFault(owner, "replica");
-    expect(write.isDone).toBe(false);
-    await owner.path.replace({ mode: "alone", size, tracksChanges: true });
-    expect(await write.ended).toBe("written");
-    await replica.path.stop();
-    await using _paused = await owner.path.pause(AbortSignal.timeout(SOON.timeout));
-    const changes = (await owner.path.changes()) ?? [];
-    expect(countBlocks(changes) * BLOCK_BYTES).toBeLessThan(8 * 2 ** 20);
-    for (const [from, to] of changes)
-      execFileSync("dd", [`if=${owner.file}`, `of=${replica.file}`, `bs=${BLOCK_BYTES}`, `skip=${from}`, `seek=${from}`, `count=${to - from}`, "conv=notrunc", "status=none"]);
-    expect(areEqual(pair)).toBe(true);
-  });
+  ])(
+    "with the replica %s, a write waits until the owner goes on alone, which records what it changes",
+    async (_, fault) => {
+      await using pair = await mirrored();
+      const { owner, replica, size } = pair;
+      const write = await heldWrite(owner, () => fault(replica));
+      await untilFault(owner, "replica");
+      expect(write.isDone).toBe(false);
+      await owner.path.replace({ mode: "alone", size, tracksChanges: true });
+      expect(await write.ended).toBe("written");
+      await replica.path.stop();
+      await using _paused = await owner.path.pause(AbortSignal.timeout(SOON.timeout));
+      const changes = (await owner.path.changes()) ?? [];
+      expect(countBlocks(changes) * BLOCK_BYTES).toBeLessThan(8 * 2 ** 20);
+      for (const [from, to] of changes)
+        execFileSync("dd", [
+          `if=${owner.file}`,
+          `of=${replica.file}`,
+          `bs=${BLOCK_BYTES}`,
+          `skip=${from}`,
+          `seek=${from}`,
+          `count=${to - from}`,
+          "conv=notrunc",
+          "status=none",
+        ]);
+      expect(areEqual(pair)).toBe(true);
+    },
+  );
 
-  test("a failing disk of the owner is told from a failing replica", async () => {
+  test("a failing disk of the owner is distinguished from a failing replica", async () => {
     await using pair = await mirrored();
     const write = await heldWrite(pair.owner, () => pair.owner.refuseWrites("qemu-storage-daemon"));
     await untilFault(pair.owner, "own");
@@ -74,10 +94,15 @@ describe.skipIf(VOLUME_SKIP_REASON !== null)("a volume's data path", () => {
   test("killed daemons of either copy are replaced below the file system, but the record of changes is gone", async () => {
     await using pair = await mirrored();
     const { owner, replica, size } = pair;
-    for (const fault of [() => owner.signal("qemu-storage-daemon", "SIGKILL"), () => replica.signal("qemu-nbd", "SIGKILL")])
+    for (const fault of [
+      () => owner.signal("qemu-storage-daemon", "SIGKILL"),
+      () => replica.signal("qemu-nbd", "SIGKILL"),
+    ])
       expect(await (await heldWrite(owner, fault)).ended).toBe("written");
     await owner.path.replace({ mode: "alone", size, tracksChanges: true });
-    expect(await (await heldWrite(owner, () => owner.signal("qemu-storage-daemon", "SIGKILL"))).ended).toBe("written");
+    expect(await (await heldWrite(owner, () => owner.signal("qemu-storage-daemon", "SIGKILL"))).ended).toBe(
+      "written",
+    );
     await owner.path.adopt();
     expect(await owner.path.changes()).toBeNull();
   });
@@ -94,37 +119,47 @@ describe.skipIf(VOLUME_SKIP_REASON !== null)("a volume's data path", () => {
     expect(await write.ended).toBe("failed");
   });
 
-  test.runIf(IS_EXTENDED)("an owner whose replica has been taken over completes no write, and ends without an agent", async () => {
-    await using pair = await mirrored();
-    const write = await heldWrite(pair.owner, async () => {
-      await pair.replica.path.stop();
-      await pair.replica.start({ mode: "plain", size: pair.size });
-    });
-    expect([await write.ended, pair.owner.path.isAlive()]).toEqual(["failed", false]);
-    expect((await pair.replica.run("ls")).stdout).toBe("first\nlost+found\n");
-  });
+  test.runIf(IS_EXTENDED)(
+    "an owner whose replica has been taken over completes no write, and ends without an agent",
+    async () => {
+      await using pair = await mirrored();
+      const write = await heldWrite(pair.owner, async () => {
+        await pair.replica.path.stop();
+        await pair.replica.start({ mode: "plain", size: pair.size });
+      });
+      expect([await write.ended, pair.owner.path.isAlive()]).toEqual(["failed", false]);
+      expect((await pair.replica.run("ls")).stdout).toBe("first\nlost+found\n");
+    },
+  );
 
-  test.each(["nbdfuse", "nbdkit", "volume-copy.sh"])("the volume ends with %s, and starts again", async (program) => {
-    await using pair = await mirrored();
-    await pair.owner.run(`${WRITE}; cp file copy; sync -f copy`);
-    pair.owner.signal(program, "SIGKILL");
-    await expect.poll(() => pair.owner.path.isAlive(), SOON).toBe(false);
-    await pair.owner.path.stop();
-    await pair.mirror();
-    await pair.owner.run("cmp file copy");
-  });
+  test.each(["nbdfuse", "nbdkit", "volume-copy.sh"])(
+    "the volume ends with %s, and starts again",
+    async (program) => {
+      await using pair = await mirrored();
+      await pair.owner.run(`${WRITE}; cp file copy; sync -f copy`);
+      pair.owner.signal(program, "SIGKILL");
+      await expect.poll(() => pair.owner.path.isAlive(), SOON).toBe(false);
+      await pair.owner.path.stop();
+      await pair.mirror();
+      await pair.owner.run("cmp file copy");
+    },
+  );
 
   test("a file gets no second device while the first has a user", async () => {
     await using pair = await VolumePair.create();
     const plain = { mode: "plain", size: pair.size } as const;
     await pair.owner.start(plain);
-    const write = await heldWrite(pair.owner, () => pair.owner.path.stop().then(() => expect(pair.owner.start(plain)).rejects.toThrow("still mounted")));
+    const write = await heldWrite(pair.owner, () =>
+      pair.owner.path.stop().then(() => expect(pair.owner.start(plain)).rejects.toThrow("still mounted")),
+    );
     await write.ended;
     await pair.owner.start(plain);
   });
 
   test("a file system with small blocks is served, and grows on the same device", async () => {
-    await using pair = await mirrored(32, (file) => execFileSync("/sbin/mke2fs", ["-q", "-t", "ext4", "-b", "1024", file]));
+    await using pair = await mirrored(32, (file) =>
+      execFileSync("/sbin/mke2fs", ["-q", "-t", "ext4", "-b", "1024", file]),
+    );
     const { owner, replica } = pair;
     for (const { file } of [owner, replica]) await truncate(file, 128 * 2 ** 20);
     await owner.path.replace(await pair.openReplica(128));

@@ -6,6 +6,7 @@ import { OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 import { uncompressedPackage } from "./package-setup.ts";
 import { addressOf, MANIFEST, SERVICES, VOLUME_STACK_SKIP_REASON, VolumeStack } from "./volume-stack.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
+import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 // No acknowledged write to a volume is lost, whatever happens to one of three packaged hosts, or to the power of all.
 
@@ -14,7 +15,9 @@ const LONG = { timeout: 900_000 };
 const PATIENT = { timeout: 120_000, interval: 500 };
 const WHOLE = Object.fromEntries(SERVICES.map((service) => [service, { lost: [], check: "ok" }]));
 
-describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON ?? VOLUME_STACK_SKIP_REASON) !== null)("volumes under writes", LONG, () => {
+describe.skipIf(
+  deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON ?? VOLUME_STACK_SKIP_REASON) !== null,
+)("volumes under writes", LONG, () => {
   let stack: VolumeStack;
 
   async function expectRecovery(): Promise<void> {
@@ -23,7 +26,8 @@ describe.skipIf(deb === "" || (CONTAINER_SKIP_REASON ?? OCI_SKIP_REASON ?? VOLUM
     await stack.untilWritten();
     expect(await stack.check()).toEqual(WHOLE);
   }
-  const other = (...hosts: readonly (string | null)[]): string => NAMES.find((one) => !hosts.includes(one)) ?? "";
+  const other = (...hosts: readonly (string | null)[]): string =>
+    NAMES.find((one) => !hosts.includes(one)) ?? "";
   const placesOf = async () => (await stack.volumes()).map(({ name, host }) => `${name} ${host}`);
 
   /** Drops all packets between a host and these others until the result is disposed. */
@@ -38,7 +42,10 @@ table ip cut {
 END`,
       host,
     );
-    return { [Symbol.asyncDispose]: async () => void (await stack.run("nft delete table ip cut", host)) };
+    const heal = async (): Promise<void> => {
+      await stack.run("nft delete table ip cut", host);
+    };
+    return { [Symbol.asyncDispose]: heal };
   }
 
   beforeAll(async () => {
@@ -46,6 +53,16 @@ END`,
     await expectRecovery();
   }, 1_800_000);
   afterAll(() => stack?.[Symbol.asyncDispose]());
+
+  test("a before_release and a run share their group's volume", async () => {
+    const before_release = ["sh", "-c", "echo migrated >/data/note"];
+    const web = { ...MANIFEST.scaling_groups.web, before_release, env: { RELEASE: "2" } };
+    await stack.apply({ scaling_groups: { web } });
+    expect(await stack.run(`${mentioned("muster run")} worker -- cat /data/note </dev/null`)).toBe(
+      "migrated\n",
+    );
+    await expectRecovery();
+  });
 
   test.each(NAMES)("%s loses power, and the others rebuild the copies that it had", async (host) => {
     stack.witness = other(host);
@@ -64,8 +81,12 @@ END`,
     await stack.run(`muster can-reboot ${host}`);
     await stack.hosts.reboot(host ?? "");
     await expectRecovery();
-    const logs = await Promise.all(NAMES.map((one) => stack.run(`journalctl -o cat -u muster --since @${since}`, one)));
-    expect(logs.join("").match(/started an instance.*mariadb|mariadb.*started an instance|took over/g)).toHaveLength(1);
+    const logs = await Promise.all(
+      NAMES.map((one) => stack.run(`journalctl -o cat -u muster --since @${since}`, one)),
+    );
+    expect(
+      logs.join("").match(/started an instance.*mariadb|mariadb.*started an instance|took over/g),
+    ).toHaveLength(1);
     expect((await stack.volume("mysql")).host).not.toBe(host);
   });
 
@@ -93,7 +114,10 @@ END`,
     const host = (await stack.volume("mysql")).host ?? "";
     stack.witness = other(host);
     {
-      await using _cut = await cut(host, NAMES.filter((one) => one !== host));
+      await using _cut = await cut(
+        host,
+        NAMES.filter((one) => one !== host),
+      );
       console.log(host, await stack.untilWritten());
       await expect.poll(() => stack.run("pgrep --count mariadbd || true", host), PATIENT).toBe("0\n");
     }
@@ -103,7 +127,10 @@ END`,
   test("the owner's disk fills, and the volume moves", async () => {
     const host = (await stack.volume("shared")).host ?? "";
     stack.witness = other(host);
-    await stack.run("fallocate --length $(df --block-size=1 --output=avail /var/lib/muster | tail -n 1) /var/lib/muster/filler", host);
+    await stack.run(
+      "fallocate --length $(df --block-size=1 --output=avail /var/lib/muster | tail -n 1) /var/lib/muster/filler",
+      host,
+    );
     await expect.poll(async () => (await stack.volume("shared")).host, PATIENT).not.toBe(host);
     await stack.untilWritten(["web", "worker"]);
     await stack.run("rm /var/lib/muster/filler", host);
@@ -116,14 +143,25 @@ END`,
   });
 
   test("both copies of each volume, and the repository, are clean", async () => {
-    await stack.run(`muster instances exec gitea -- git -C /data/data/gitea-repositories/dev/notes.git fsck --full </dev/null`);
+    await stack.run(
+      `muster instances exec gitea -- git -C /data/data/gitea-repositories/dev/notes.git fsck --full </dev/null`,
+    );
     const stopped = (section: object, fields: object) =>
-      Object.fromEntries(Object.entries(section).map(([name, spec]) => [name, { ...(spec as object), ...fields }]));
-    await stack.apply({ instances: stopped(MANIFEST.instances, { state: "down" }), scaling_groups: stopped(MANIFEST.scaling_groups, { size: 0 }) });
-    const units = () => Promise.all(NAMES.map((host) => stack.run("systemctl list-units --no-legend 'muster-volume-*'", host)));
+      Object.fromEntries(
+        Object.entries(section).map(([name, spec]) => [name, { ...(spec as object), ...fields }]),
+      );
+    await stack.apply({
+      instances: stopped(MANIFEST.instances, { state: "down" }),
+      scaling_groups: stopped(MANIFEST.scaling_groups, { size: 0 }),
+    });
+    const units = () =>
+      Promise.all(NAMES.map((host) => stack.run("systemctl list-units --no-legend 'muster-volume-*'", host)));
     await expect.poll(async () => (await units()).join(""), PATIENT).toBe("");
     const script = `for file in $(find /var/lib/muster -path '*/muster-volumes/*/disk-*'); do e2fsck -fn $file >&2; basename $file; done`;
-    const checked = (await Promise.all(NAMES.map((host) => stack.run(script, host)))).join("").trim().split("\n");
+    const checked = (await Promise.all(NAMES.map((host) => stack.run(script, host))))
+      .join("")
+      .trim()
+      .split("\n");
     expect([...Map.groupBy(checked, (name) => name).values()].map(({ length }) => length)).toEqual([2, 2, 2]);
   });
 });

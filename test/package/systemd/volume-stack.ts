@@ -19,7 +19,9 @@ import type { VolumeSummary } from "#shared/contract/volumes.ts";
 // MariaDB, a SQLite database that two services write, and Gitea, on named volumes of three packaged hosts. Their clients
 // run in the network of a fourth.
 
-export const VOLUME_STACK_SKIP_REASON = existsSync("/opt/muster-tests/gitea") ? null : ".ci/setup installs Gitea with micromamba";
+export const VOLUME_STACK_SKIP_REASON = existsSync("/opt/muster-tests/gitea")
+  ? null
+  : ".ci/setup installs Gitea with micromamba";
 export const SERVICES = ["mariadb", "web", "worker", "gitea"] as const;
 export const VOLUMES = ["mysql", "shared", "repositories"] as const;
 type Service = (typeof SERVICES)[number];
@@ -64,9 +66,20 @@ export const MANIFEST = {
       memory: "1G",
       publish: ["3306:3306"],
       volumes: { "/var/lib/mysql": "mysql" },
-      env: { MARIADB_ROOT_PASSWORD: PASSWORD, MARIADB_DATABASE: "shop", MARIADB_USER: "shop", MARIADB_PASSWORD: PASSWORD },
+      env: {
+        MARIADB_ROOT_PASSWORD: PASSWORD,
+        MARIADB_DATABASE: "shop",
+        MARIADB_USER: "shop",
+        MARIADB_PASSWORD: PASSWORD,
+      },
     },
-    gitea: { image: "gitea", memory: "1G", publish: ["3000:3000"], volumes: { "/data": "repositories" }, env: { GITEA_PASSWORD: PASSWORD } },
+    gitea: {
+      image: "gitea",
+      memory: "1G",
+      publish: ["3000:3000"],
+      volumes: { "/data": "repositories" },
+      env: { GITEA_PASSWORD: PASSWORD },
+    },
   },
   scaling_groups: { web: sqlite(8081), worker: sqlite(8082) },
 };
@@ -84,10 +97,16 @@ export class VolumeStack implements AsyncDisposable {
   readonly #events = new EventEmitter();
   readonly #clients: ReturnType<SystemdHosts["beside"]>;
 
-  private constructor(hosts: SystemdHosts, clients: ReturnType<SystemdHosts["beside"]>, stack: AsyncDisposableStack) {
+  private constructor(
+    hosts: SystemdHosts,
+    clients: ReturnType<SystemdHosts["beside"]>,
+    stack: AsyncDisposableStack,
+  ) {
     this.hosts = hosts;
     this.#clients = clients;
-    createInterface(clients.stdout).on("line", (line) => this.#events.emit(line.split(" ")[0] ?? "", line.slice(line.indexOf(" "))));
+    createInterface(clients.stdout).on("line", (line) =>
+      this.#events.emit(line.split(" ")[0] ?? "", line.slice(line.indexOf(" "))),
+    );
     this.#stack = stack;
   }
 
@@ -98,21 +117,38 @@ export class VolumeStack implements AsyncDisposable {
     const hosts = stack.use(await SystemdHosts.boot(NAMES.length + 1, undefined, { dataDiskGib: 24 }));
     for (const image of IMAGES) {
       const archive = join(directory, `${image}.tar`);
-      await promisify(execFile)("skopeo", ["copy", "--quiet", `oci:${layout}:${image}`, `oci-archive:${archive}`]);
+      await promisify(execFile)("skopeo", [
+        "copy",
+        "--quiet",
+        `oci:${layout}:${image}`,
+        `oci-archive:${archive}`,
+      ]);
       await hosts.put("h1", archive, "/srv");
     }
     await Promise.all(
       NAMES.map(async (host) => {
         await hosts.put(host, deb, "/srv");
-        await hosts.run(host, `mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}\n${ADD_LOOP_DEVICES}\napt-get install -y /srv/${basename(deb)}`);
+        await hosts.run(
+          host,
+          `mkdir -p /etc/muster; touch /etc/muster/allow-{containers,images}\n${ADD_LOOP_DEVICES}\napt-get install -y /srv/${basename(deb)}`,
+        );
       }),
     );
     const joins = (await hosts.run("h1", "muster up")).match(/(?<=^sudo )muster join .*$/gm) ?? [];
     for (const [at, host] of NAMES.slice(1).entries()) await hosts.run(host, joins[at] ?? "false");
     await untilAlive(hosts, NAMES.length);
-    await hosts.run("h1", `for name in ${IMAGES.join(" ")}; do muster images add $name --kind container --file /srv/$name.tar; done`);
+    await hosts.run(
+      "h1",
+      `for name in ${IMAGES.join(" ")}; do muster images add $name --kind container --file /srv/$name.tar; done`,
+    );
     await hosts.run("h1", applyScript(MANIFEST));
-    const clients = hosts.beside("h4", ["/usr/bin/python3", CLIENTS, directory, PASSWORD, ...NAMES.map(addressOf)]);
+    const clients = hosts.beside("h4", [
+      "/usr/bin/python3",
+      CLIENTS,
+      directory,
+      PASSWORD,
+      ...NAMES.map(addressOf),
+    ]);
     stack.defer(() => void clients.kill("SIGKILL"));
     return new VolumeStack(hosts, clients, stack.move());
   }
@@ -126,7 +162,7 @@ export class VolumeStack implements AsyncDisposable {
   }
 
   async volumes(): Promise<VolumeSummary[]> {
-    return (JSON.parse(await this.run("muster volumes --json")) as { volumes: VolumeSummary[] }).volumes;
+    return JSON.parse(await this.run("muster volumes --json")) as VolumeSummary[];
   }
 
   async volume(name: (typeof VOLUMES)[number]): Promise<VolumeSummary> {
@@ -138,7 +174,8 @@ export class VolumeStack implements AsyncDisposable {
     const [startMs, signal] = [performance.now(), AbortSignal.timeout(PATIENT.timeout)];
     const written = services.map(async (service) => {
       // The first may have been under way.
-      for (let count = 0; count < 2; count += 1) await once(this.#events, service, { signal }).catch(() => this.#fail(`${service} takes no writes`));
+      for (let count = 0; count < 2; count += 1)
+        await once(this.#events, service, { signal }).catch(() => this.#fail(`${service} takes no writes`));
       return [service, Math.round((performance.now() - startMs) / 100) / 10] as const;
     });
     return Object.fromEntries(await Promise.all(written));
@@ -161,7 +198,8 @@ export class VolumeStack implements AsyncDisposable {
   }
 
   async #fail(message: string): Promise<never> {
-    const script = "muster status || true; muster volumes || true; journalctl --no-pager -o short-precise -n 25 -u 'muster-volume-*' -u 'muster-instance-*'; journalctl --no-pager -o cat -u muster | grep -i volume | tail -n 15";
+    const script =
+      "muster status || true; muster volumes || true; journalctl --no-pager -o short-precise -n 15 -u 'muster-volume-*'; journalctl --no-pager -o cat -u muster | grep -i volume | tail -n 15";
     const logs = await Promise.all(NAMES.map((host) => this.run(script, host).catch(String)));
     throw new Error([message, ...logs].join("\n\n"));
   }

@@ -115,7 +115,7 @@ export class Agent {
     if (host !== machine.peer || desired !== "up" || this.#holds > 0) machine.isUserRunning = false;
     else if (!machine.isUserRunning) {
       const awaited = world.ids.filter((id) => !this.#isReady(id));
-      for (const id of world.ids) this.#volumeOf(id).reconciler.owned.demand();
+      for (const id of world.ids) this.#volumeOf(id).reconciler.owned.request();
       if (wakes) for (const id of awaited) this.#volumeOf(id).reconciler.wake();
       machine.isUserRunning = awaited.length === 0;
       if (machine.isUserRunning) world.onUserStart(machine.peer);
@@ -180,7 +180,7 @@ export class Agent {
         canReplicate: () => true,
         isUp: (peer) => this.#downtimes.downMs(peer) === null,
         replicaHostOf: (volume) => this.#replicaHostOf(volume),
-        demandsOf: () => ({ isLeaving: this.#handovers.isLeaving(id), isSuspended: false }),
+        constraintsOf: () => ({ isLeaving: this.#handovers.isLeaving(id), isSuspended: false }),
         hasRunningUser: () => Promise.resolve(machine.isUserRunning),
         killUsers: () => process.step("kill the user").then(() => void (machine.isUserRunning = false)),
         removeCopy: () => this.files.remove(id),

@@ -100,7 +100,7 @@ exec "$@"
 SCRIPT
 END
 
-# Neither Gitea nor git syncs a pushed object or reference unless it is told to.
+# Neither Gitea nor git syncs a pushed object or reference by default.
 build gitea git --config.entrypoint /entrypoint --config.user git --config.env GITEA_WORK_DIR=/data --config.volume /data <<'END'
 useradd --home-dir /data git
 install -d -o git -g git /data /data/custom /data/custom/conf

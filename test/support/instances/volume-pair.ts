@@ -15,7 +15,9 @@ import { VOLUME_USER } from "#agent/privileged/volumes/commands.ts";
 const DEVICE_SCRIPT = join(import.meta.dirname, "../../../agent/privileged/volumes/volume-device.sh");
 
 export const VOLUME_SKIP_REASON =
-  process.getuid?.() === 0 && spawnSync("sh", ["-c", "which nbdfuse nbdkit qemu-storage-daemon && ls /dev/fuse /dev/loop-control"]).status === 0
+  process.getuid?.() === 0 &&
+  spawnSync("sh", ["-c", "which nbdfuse nbdkit qemu-storage-daemon && ls /dev/fuse /dev/loop-control"])
+    .status === 0
     ? null
     : "volumes need root, FUSE, loop devices and what .ci/setup installs";
 
@@ -38,13 +40,20 @@ export class Copy implements AsyncDisposable {
   /** Runs a script in the mounted file system, with its device in `$device`. */
   run(script: string) {
     const mounted = `. ${DEVICE_SCRIPT}; device=$(deviceOf $0); mount -t tmpfs test /mnt; mountVolume $0 /mnt/volume; cd /mnt/volume; ${script}`;
-    return promisify(execFile)("unshare", ["--mount", "bash", "-ec", mounted, this.path.name], { killSignal: "SIGKILL" });
+    return promisify(execFile)("unshare", ["--mount", "bash", "-ec", mounted, this.path.name], {
+      killSignal: "SIGKILL",
+    });
   }
 
   /** Returns the pids of the programs of this name that serve the copy. */
   pidsOf(program: string): number[] {
-    const leader = (JSON.parse(readFileSync(join(this.directory, "muster.pid"), "utf8")) as { pid: number }).pid;
-    const found = spawnSync("pgrep", ["--session", String(leader), "--full", `^(perl |/bin/bash \\S*)?${program}`], { encoding: "utf8" });
+    const leader = (JSON.parse(readFileSync(join(this.directory, "muster.pid"), "utf8")) as { pid: number })
+      .pid;
+    const found = spawnSync(
+      "pgrep",
+      ["--session", String(leader), "--full", `^(perl |/bin/bash \\S*)?${program}`],
+      { encoding: "utf8" },
+    );
     return found.stdout.split("\n").filter(Boolean).map(Number);
   }
 
@@ -56,7 +65,8 @@ export class Copy implements AsyncDisposable {
 
   /** Makes a program's writes fail, as on a full disk. */
   refuseWrites(program: string): void {
-    for (const pid of this.pidsOf(program)) execFileSync("prlimit", ["--fsize=1", "--pid", String(pid)], { uid: VOLUME_USER, gid: 0 });
+    for (const pid of this.pidsOf(program))
+      execFileSync("prlimit", ["--fsize=1", "--pid", String(pid)], { uid: VOLUME_USER, gid: 0 });
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -79,7 +89,11 @@ export class VolumePair implements AsyncDisposable {
 
   static async create(size = 64, format: (file: string) => unknown = formatVolume): Promise<VolumePair> {
     const stack = new AsyncDisposableStack();
-    const pair = new VolumePair(stack.use(await mkdtempDisposable("/var/tmp/muster-volume-")).path, size, stack);
+    const pair = new VolumePair(
+      stack.use(await mkdtempDisposable("/var/tmp/muster-volume-")).path,
+      size,
+      stack,
+    );
     for (const { directory } of [pair.owner, pair.replica]) await mkdir(directory);
     await writeFile(pair.owner.file, "");
     await truncate(pair.owner.file, size * 2 ** 20);

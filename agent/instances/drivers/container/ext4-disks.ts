@@ -102,7 +102,7 @@ function ext4SizeOf(head: Buffer): number | null {
 
 /**
  * Waits until no loop device uses these disk files, or any whose name contains one of these names. Only then do they
- * contain all writes. Hosts in containers share their loop devices, so the inode tells a disk from another host's copy.
+ * contain all writes. Hosts in containers share their loop devices, so the inode distinguishes a disk from another host's copy.
  */
 export async function waitForLoopRelease(disks: readonly string[]): Promise<void> {
   const inodes = await Promise.all(

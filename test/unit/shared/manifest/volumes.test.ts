@@ -158,7 +158,7 @@ describe("on two hosts", () => {
     for (const name of ["little", "large"]) {
       const web = { image: "box", volumes: { "/data": name, "/own": "1G" }, before_release: ["migrate"] };
       const [stage] = plan(view, { scaling_groups: { web } }).stages;
-      const [{ order }] = stage?.steps as unknown as [{ order: { wish: object } }];
+      const [{ order }] = (stage?.steps ?? []) as unknown as [{ order: { wish: object } }];
       expect(order.wish).toMatchObject({ mounts: { "/data": { volume: name } }, disks: [] });
     }
   });
