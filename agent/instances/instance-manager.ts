@@ -97,6 +97,7 @@ import { backoffMs } from "#shared/lib/backoff.ts";
 import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/programs/network-tools.ts";
 import { ImageTaskParams, PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { NextImages } from "./images/next-images.ts";
+import { keepStandbyImages } from "./images/standby-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { fitInstanceReports } from "#shared/model/fit-instance-reports.ts";
@@ -381,6 +382,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         else for (const { id } of changes) this.#wake(id);
       }),
     );
+    const prepare = (image: string, signal: AbortSignal) => this.#prepareImage({ image }, signal);
+    this.#stack.use(keepStandbyImages({ registry, clock, log, self: this.#deps.transport.self, prepare }));
     const followGroups = (): void => {
       this.#wakeForGroups();
       this.#nextImages.update(this.#reconcilers.keys());

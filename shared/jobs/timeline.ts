@@ -148,6 +148,8 @@ export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
   "instances.await-references": "wait for addresses and databases to accept connections",
   "instances.await-exit": "run before_release",
   "instances.prepare-image": "unpack the image",
+  "volumes.make": "create the volume",
+  "volumes.hand-over": "move the volume",
   "instances.await-balancers": "wait until the load balancers are configured",
   "instances.await-health": "wait until the instance is healthy",
   "instances.snapshot": "back up the instance",

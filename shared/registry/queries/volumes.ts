@@ -186,3 +186,9 @@ export function whyAwayFromVolumes(
   const away = namedMountsIn(uses).find(({ volume }) => volumeNamed(state, volume)?.host !== peer);
   return away === undefined ? null : `does not have the volume ${away.volume}`;
 }
+
+/** Returns the images of the instances that would start on a host if it took over the volumes that it replicates. */
+export function standbyImagesOf(state: Volumes & Pick<State, "instances">, peer: MemberId): string[] {
+  const users = volumesOn(state, peer).replicas.flatMap((volume) => usersOf(state, volume));
+  return [...new Set(users.map(({ system }) => system))];
+}

@@ -1,3 +1,4 @@
+import { globSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
@@ -89,6 +90,9 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)("volumes of containers", () => {
       },
     });
     expect(plan).toMatch(/All instances of web, worker run on one host/);
+    // The replica's host unpacks the image too.
+    const unpacked = () => agents.flatMap(({ dir }) => globSync(`${dir}/**/container-images/*/image.ext4`));
+    await expect.poll(unpacked, LONG).toHaveLength(2);
     await untilRedundant("uploads", "web:/own");
     expect(
       await inside(

@@ -139,12 +139,14 @@ test("a replica accepts writes only while behind, from the instance's host, in t
     areTwins: areDisksEqual,
   } = await createFixture();
   const block = () => [randomBytes(BLOCK_BYTES)];
-  await expect(openSession(WRITERS, stranger)).rejects.toThrow("host or replica has changed in the registry");
+  await expect(openSession(WRITERS, stranger)).rejects.toThrow(
+    "the host or the replica has changed in the registry",
+  );
   const first = await openSession();
   const last = await copy();
   for (const { session } of [first, last])
     await expect(write(session, [0], block)).rejects.toThrow("must be restarted");
-  await expect(openSession()).rejects.toThrow("host or replica has changed in the registry");
+  await expect(openSession()).rejects.toThrow("the host or the replica has changed in the registry");
   fallBehind();
   const { session } = await openSession();
   await expect(write(session, [0], block, stranger)).rejects.toThrow("host or replica has changed");
@@ -162,7 +164,7 @@ test("does not reinitialize a replica when both hosts have stale state after a r
     epoch: currentInstance().replica?.epoch ?? 0,
     state: "equal",
   });
-  await expect(openSession()).rejects.toThrow("host or replica has changed in the registry");
+  await expect(openSession()).rejects.toThrow("the host or the replica has changed in the registry");
 });
 
 test("reports a replica with a lost disk as incomplete until it has caught up", async () => {
