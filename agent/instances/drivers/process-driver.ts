@@ -344,13 +344,14 @@ export class ProcessDriver implements Runner {
 
   async clearState(uuid: string): Promise<void> {
     const tracked = await this.#find(uuid);
-    this.#tracked.delete(uuid);
-    this.#ports.release(uuid);
     await this.#checks.forget(uuid);
     if (tracked !== null) await removeGroups(tracked.started.groups);
     await removeSecretFiles(this.#path(uuid, "secrets"));
     for (const name of ["muster.pid", "started.json", "asked", "exit", "groups", "greedy", "reason"])
       await rm(this.#path(uuid, name), { force: true });
+    // The files go first, or a concurrent reader would load the record again.
+    this.#tracked.delete(uuid);
+    this.#ports.release(uuid);
   }
 
   async remove(uuid: string): Promise<void> {

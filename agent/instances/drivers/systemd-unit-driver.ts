@@ -364,16 +364,17 @@ export class IsolatedDriver implements Runner {
   }
 
   async #drop(uuid: string): Promise<void> {
+    await this.#checks.forget(uuid);
+    await this.#deps.unisolated.clearState(uuid);
+    for (const name of ["reason", OUT_OF_MEMORY_MARKER, START_MARKER, "apart.json"])
+      await rm(this.#path(uuid, name), { force: true });
+    // The files go first, or a concurrent reader would load the record again.
     this.#records.delete(uuid);
     this.#ended.delete(uuid);
     this.#reclaimed.delete(uuid);
     this.#unlimited.delete(uuid);
     this.#overLimit.delete(uuid);
     this.#deps.ports.release(uuid);
-    await this.#checks.forget(uuid);
-    await this.#deps.unisolated.clearState(uuid);
-    for (const name of ["apart.json", "reason", OUT_OF_MEMORY_MARKER, START_MARKER])
-      await rm(this.#path(uuid, name), { force: true });
   }
 
   /** Stops monitoring and leaves the instances running. */

@@ -1,3 +1,5 @@
+import { setImmediate } from "node:timers/promises";
+
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver-interface.ts";
@@ -18,6 +20,16 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     harness = await build();
   });
   afterEach(() => harness[Symbol.asyncDispose]());
+
+  test("an instance that is inspected while its state is cleared stays absent", long, async () => {
+    const { driver } = harness;
+    const launch = await harness.launch(1);
+    await driver.start(launch);
+    await driver.kill(launch.uuid);
+    const clearing = driver.clearState(launch.uuid).then(() => true);
+    while (!(await Promise.race([clearing, setImmediate(false)]))) await driver.inspect(launch.uuid);
+    expect(await driver.inspect(launch.uuid)).toEqual({ state: "absent" });
+  });
 
   test("a started instance runs as specified and survives an agent restart", async () => {
     const { driver } = harness;
