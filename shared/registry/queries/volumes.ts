@@ -190,5 +190,5 @@ export function whyAwayFromVolumes(
 /** Returns the images of the instances that would start on a host if it took over the volumes that it replicates. */
 export function standbyImagesOf(state: Volumes & Pick<State, "instances">, peer: MemberId): string[] {
   const users = volumesOn(state, peer).replicas.flatMap((volume) => usersOf(state, volume));
-  return [...new Set(users.map(({ system }) => system))];
+  return [...new Set(users.map(({ system: image }) => image))];
 }

@@ -17,6 +17,7 @@ import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
+import { createVolume } from "#test/support/instances/volume-builders.ts";
 
 const MIB = 2 ** 20;
 const SHOP = "00000000-0000-4000-8000-000000000001";
@@ -218,6 +219,7 @@ describe("a dry run", () => {
     await submit({ type: "instance.stop", uuid: "i-1" });
     await api.settle();
     await submit(EDGE, IMAGE, SECRET, { type: "user.declare", name: "ann", role: "viewer" });
+    await submit(createVolume("uploads", { host: SELF_PEER }));
     const manifest = join(muster.directory, "cluster.yaml");
     await writeFile(manifest, "instances: {}");
     const operands: Readonly<Record<string, string>> = {
@@ -244,6 +246,7 @@ describe("a dry run", () => {
       "scaling-groups": "farm",
       "scaling-groups resize": "farm 0",
       "backup delete-leftovers": "export/host-1/web",
+      volumes: "uploads",
       sharding: "shop",
       "topology rollback": "1",
     };
@@ -254,7 +257,7 @@ describe("a dry run", () => {
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
       if (!(end instanceof DryRunExit)) refused.push(words.join(" "));
     }
-    // These commands fail because the test cluster has no CA, login, source, backup, second host, mirrored disks, earlier release, native group or shard.
+    // These commands fail because the test cluster has no CA, login, source, backup, second host, mirrored disks, earlier release, native group, console or shard.
     expect(refused).toEqual([
       "databases logins rotate",
       "databases logins remove",
@@ -273,6 +276,8 @@ describe("a dry run", () => {
       "scaling-groups rollback",
       "scaling-groups restart",
       "tasks delete",
+      "volumes move",
+      "volumes import",
       "sharding drain",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);

@@ -67,7 +67,7 @@ END`,
   test.each(NAMES)("%s loses power, and the others rebuild the copies that it had", async (host) => {
     stack.witness = other(host);
     await stack.hosts.cutPower([host], async () => {
-      console.log(host, await stack.untilWritten());
+      await stack.untilWritten();
       await stack.untilRedundant();
       expect(await stack.check()).toEqual(WHOLE);
     });
@@ -105,7 +105,7 @@ END`,
     stack.witness = third;
     {
       await using _cut = await cut(a, [b]);
-      console.log(a, b, await stack.untilWritten());
+      await stack.untilWritten();
     }
     await expectRecovery();
   });
@@ -118,7 +118,7 @@ END`,
         host,
         NAMES.filter((one) => one !== host),
       );
-      console.log(host, await stack.untilWritten());
+      await stack.untilWritten();
       await expect.poll(() => stack.run("pgrep --count mariadbd || true", host), PATIENT).toBe("0\n");
     }
     await expectRecovery();

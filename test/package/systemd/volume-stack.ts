@@ -169,16 +169,15 @@ export class VolumeStack implements AsyncDisposable {
     return (await this.volumes()).find((one) => one.name === name) as VolumeSummary;
   }
 
-  /** Resolves, with the seconds that each took, once these services have acknowledged two more writes. */
-  async untilWritten(services: readonly Service[] = SERVICES): Promise<Record<string, number>> {
-    const [startMs, signal] = [performance.now(), AbortSignal.timeout(PATIENT.timeout)];
+  /** Resolves once these services have acknowledged two more writes. */
+  async untilWritten(services: readonly Service[] = SERVICES): Promise<void> {
+    const signal = AbortSignal.timeout(PATIENT.timeout);
     const written = services.map(async (service) => {
       // The first may have been under way.
       for (let count = 0; count < 2; count += 1)
         await once(this.#events, service, { signal }).catch(() => this.#fail(`${service} takes no writes`));
-      return [service, Math.round((performance.now() - startMs) / 100) / 10] as const;
     });
-    return Object.fromEntries(await Promise.all(written));
+    await Promise.all(written);
   }
 
   /** Resolves once every volume has two copies. */
