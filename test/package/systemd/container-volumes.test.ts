@@ -1,3 +1,5 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
@@ -105,7 +107,8 @@ END`,
     stack.witness = third;
     {
       await using _cut = await cut(a, [b]);
-      await stack.untilWritten();
+      // Longer than any timeout. Writes need not resume meanwhile, because an owner may be cut off from the leader too.
+      await sleep(20_000);
     }
     await expectRecovery();
   });
