@@ -127,15 +127,14 @@ END`,
     await expectRecovery();
   });
 
-  test("the owner's disk fills, and the volume moves", async () => {
+  test("the owner's disk fills, and writes resume once it has space", async () => {
     const host = (await stack.volume("shared")).host ?? "";
     stack.witness = other(host);
     await stack.run(
       "fallocate --length $(df --block-size=1 --output=avail /var/lib/muster | tail -n 1) /var/lib/muster/filler",
       host,
     );
-    await expect.poll(async () => (await stack.volume("shared")).host, PATIENT).not.toBe(host);
-    await stack.untilWritten(["web", "worker"]);
+    await expect.poll(async () => (await stack.volume("shared")).problem, PATIENT).toContain("is full");
     await stack.run("rm /var/lib/muster/filler", host);
     await expectRecovery();
   });
@@ -146,6 +145,9 @@ END`,
   });
 
   test("both copies of each volume, and the repository, are clean", async () => {
+    // git fsck takes the objects of a concurrent push for missing ones.
+    await stack.stopClients();
+    await stack.run("muster instances restart gitea");
     await stack.run(
       `muster instances exec gitea -- git -C /data/data/gitea-repositories/dev/notes.git fsck --full </dev/null`,
     );

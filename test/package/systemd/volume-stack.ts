@@ -196,6 +196,11 @@ export class VolumeStack implements AsyncDisposable {
     return JSON.parse(String((await checked)[0]));
   }
 
+  async stopClients(): Promise<void> {
+    this.#clients.kill("SIGKILL");
+    await once(this.#clients, "exit");
+  }
+
   async #fail(message: string): Promise<never> {
     const script =
       "muster status || true; muster volumes || true; journalctl --no-pager -o short-precise -n 15 -u 'muster-volume-*'; journalctl --no-pager -o cat -u muster | grep -i volume | tail -n 15";
