@@ -149,7 +149,7 @@ test("a replica accepts writes only while behind, from the instance's host, in t
   await expect(openSession()).rejects.toThrow("the host or the replica has changed in the registry");
   fallBehind();
   const { session } = await openSession();
-  await expect(write(session, [0], block, stranger)).rejects.toThrow("host or replica has changed");
+  await expect(write(session, [0], block, stranger)).rejects.toThrow("host or the replica has changed");
   await expect(write(session, [], block)).rejects.toThrow("more data");
   await expect(write(session, [0], () => [randomBytes(BLOCK_BYTES - 1)])).rejects.toThrow("less data");
   await expect(write(session, [4], block)).rejects.toThrow("beyond the end");
