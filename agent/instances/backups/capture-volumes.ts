@@ -16,6 +16,7 @@ import { compress, DISKS_ARCHIVE, HOME_ARCHIVE } from "./volume-archives.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
 import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
+import { dropFreeBlocks } from "#agent/instances/drivers/container/ext4-disks.ts";
 
 // Copies the disks of a program or container as they are at one instant. They are copied while it runs, and its writes
 // pause only for one more pass that reads them and copies what has changed. With reflinks, they pause only for a clone.
@@ -61,6 +62,9 @@ export async function captureVolumes(
   });
   await compress((await home.open()).createReadStream(), join(into, HOME_ARCHIVE), signal);
   await home.remove();
+  // A replicated volume cannot discard, so its file keeps the data of deleted files.
+  for (const [index, { mount }] of paths.disks.entries())
+    if (mount !== undefined) await dropFreeBlocks(rawFileOf(raw, String(index)), signal);
   await consume(pack(raw), (content) => compress(content, join(into, DISKS_ARCHIVE), signal));
   await WorkloadPath.entry(raw).remove();
   return { files: [DISKS_ARCHIVE, HOME_ARCHIVE], guest };

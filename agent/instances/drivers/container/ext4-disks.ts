@@ -86,6 +86,13 @@ export async function prepareFileSystem(disk: string): Promise<void> {
   }
 }
 
+/** Punches holes where an unmounted file system has free blocks. One that e2fsck does not accept keeps them. */
+export async function dropFreeBlocks(disk: string, signal: AbortSignal): Promise<void> {
+  await runTool(["/sbin/e2fsck", "-f", "-p", "-E", "discard", disk], { signal }).catch(() =>
+    signal.throwIfAborted(),
+  );
+}
+
 async function headOf(disk: string): Promise<{ readonly head: Buffer; readonly bytes: number }> {
   await using file = await WorkloadPath.entry(disk).open();
   const { buffer } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
