@@ -18,6 +18,7 @@ import { newGeneration, StorageDaemon, writeForDaemons, type Launch } from "./st
 import type { VolumeRoot } from "./volume-root.ts";
 import { isHostDelay } from "#agent/lib/host-delay.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { tlsKeyFiles } from "#agent/instances/drivers/qemu/tls-keys.ts";
 
 const { O_DIRECT, O_NOFOLLOW, O_NONBLOCK, O_RDONLY, O_WRONLY } = constants;
 const ROLES = { plain: "plain", alone: "replicated", mirrored: "replicated", replica: "replica" } as const;
@@ -233,8 +234,9 @@ export class StockDataPath implements DataPath, Disposable {
     this.#started = started;
     this.#silentSinceMs = null;
     this.#noteProgress();
-    if ("key" in started.setup)
-      await writeForDaemons(this.#control.below("keys.psk"), `qemu:${started.setup.key}\n`);
+    if (!("key" in started.setup)) return;
+    for (const [name, text] of Object.entries(tlsKeyFiles(started.setup.key)))
+      await writeForDaemons(this.#control.below(name), text);
   }
 
   #noteProgress(): void {

@@ -19,7 +19,7 @@ losetup --set-capacity "$device"
 ! resize2fs "$device" "$4M" >/dev/null 2>&1 || exit 0
 exec 4<"$device"
 umount /run/files
-[ ! -e "/sys/fs/ext4/${device#/dev/}" ] || exec echo mounted
+[ ! -e "/proc/fs/ext4/${device#/dev/}" ] || exec echo mounted
 # A workload has written what these programs parse. They open the device exclusively, so nothing mounts it meanwhile.
 cp --archive "$device" /run/device
 chown "$ids" /run/device

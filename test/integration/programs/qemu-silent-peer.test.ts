@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { describe, expect, test, vi } from "vitest";
 
 import { QEMU } from "#agent/host/programs/qemu-detection.ts";
-import { KEY_USER, migrateOut, statusOf } from "#agent/instances/drivers/qemu/migration.ts";
+import { migrateOut, statusOf } from "#agent/instances/drivers/qemu/migration.ts";
 import { QmpClient } from "#agent/instances/drivers/qemu/qmp-client.ts";
 import { QemuWorkDir } from "#agent/instances/drivers/qemu/working-directory.ts";
 import type { VmDisk } from "#shared/instances/qemu-config.ts";
@@ -23,7 +23,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(
     ])("does not freeze the VM in the handshake for its $what", async ({ disks, error }) => {
       await using stack = new AsyncDisposableStack();
       const { path } = stack.use(await mkdtempDisposable(join(tmpdir(), "muster-qemu-")));
-      await writeFile(join(path, "keys.psk"), `${KEY_USER}:${"0".repeat(64)}\n`);
+      await writeFile(join(path, "keys.psk"), `qemu:${"0".repeat(64)}\n`);
       const silent = stack.use(createServer((socket) => socket.on("error", () => {}).resume()));
       await once(silent.listen(0, "127.0.0.1"), "listening");
       const { port } = silent.address() as AddressInfo;

@@ -35,8 +35,6 @@ import { QemuWorkDir } from "./working-directory.ts";
 import { changeDevices } from "./hot-plug.ts";
 import {
   beginReceiving,
-  DH_PARAMETERS,
-  KEY_USER,
   migrateOut,
   statusOf,
   resumeOnSource,
@@ -51,6 +49,7 @@ import { queryDiskIo } from "./disk-io-stats.ts";
 import { sizesOf, VmLauncher, type QemuOptions } from "./vm-launcher.ts";
 import { runningStatusOf, VmStore } from "./vm-store.ts";
 import { DiskSnapshots } from "./disk-snapshots.ts";
+import { tlsKeyFiles } from "./tls-keys.ts";
 
 interface Deps {
   /** Runs QEMU like any program: adopts it after a restart, applies limits, and kills it when its lease expires. */
@@ -340,7 +339,7 @@ export class QemuDriver implements Driver {
 }
 
 async function writeKey(home: QemuWorkDir, name: string, key: string): Promise<string> {
-  await home.writeDirectory(name, { "keys.psk": `${KEY_USER}:${key}\n`, "dh-params.pem": DH_PARAMETERS });
+  await home.writeDirectory(name, tlsKeyFiles(key));
   return name;
 }
 

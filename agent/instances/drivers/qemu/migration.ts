@@ -10,9 +10,8 @@ import { blockJobsOf, blockNodeNamesOf, progressOf } from "./block-queries.ts";
 // source considers the migration complete only once the target confirms it.
 
 const MIB = 1024 * 1024;
-/** QEMU object ID of the migration's TLS key. `KEY_USER` is the user name in the key file. */
+/** QEMU object ID of the migration's TLS key. */
 const KEY = "migration-key";
-export const KEY_USER = "qemu";
 /** Interval between polls of a VM migration's progress. State changes arrive immediately as QEMU events. */
 const POLL_INTERVAL_MS = 200;
 /** A migration fails if it transfers nothing for this long. */
@@ -259,14 +258,3 @@ const MIRROR = "mirror";
 const mirrorOf = ({ slot }: VmDisk): string => `${MIRROR}${slot}`;
 const memoryAddressOf = ({ host, memory }: MigrationEndpoint): TcpAddress => ({ host, port: memory });
 const uriOf = ({ host, port }: TcpAddress): string => `tcp:${hostInUrl(host)}:${port}`;
-
-/** The public group ffdhe2048 of RFC 7919. Without one, each QEMU that receives a connection takes seconds to generate its own. */
-export const DH_PARAMETERS = `-----BEGIN DH PARAMETERS-----
-MIIBCAKCAQEA//////////+t+FRYortKmq/cViAnPTzx2LnFg84tNpWp4TZBFGQz
-+8yTnc4kmz75fS/jY2MMddj2gbICrsRhetPfHtXV/WVhJDP1H18GbtCFY2VVPe0a
-87VXE15/V8k1mE8McODmi3fipona8+/och3xWKE2rec1MKzKT0g6eXq8CrGCsyT7
-YdEIqUuyyOP7uWrat2DX9GgdT0Kj3jlN9K5W7edjcrsZCwenyO4KbXCeAvzhzffi
-7MA0BM0oNC9hkXL+nOmFg/+OTxIy7vKBg8P+OxtMb61zO7X8vC7CIAXFjvGDfRaD
-ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
------END DH PARAMETERS-----
-`;
