@@ -148,8 +148,9 @@ export class StockDataPath implements DataPath, Disposable {
     await this.#daemon.connect(launch);
     if (!tracksChanges) return;
     await this.#daemon.trackChanges();
-    await this.#daemon.export();
+    // In this order, a daemon that dies at any point leaves an exported successor, or makes this call fail.
     await this.#daemon.configure(launch);
+    await this.#daemon.export();
   }
 
   async stop(): Promise<void> {
