@@ -21,7 +21,13 @@ export const VolumeReport = Type.Object({
   resynced: Type.Optional(Type.Integer({ minimum: 0, maximum: 100 })),
   /** Why the last attempt to serve, grow or resync it failed. */
   why: Type.Optional(Why),
+  /**
+   * `copy`: this host's copy fails requests, or is lost. `control`: the agent fails to start it or to change how it is
+   * served. The replica's host acts on these, because an owner with a full disk or no link to the leader commits nothing.
+   */
+  fault: Type.Optional(Type.Enum(["copy", "control"])),
 });
+export type OwnerFault = NonNullable<VolumeReport["fault"]>;
 export type VolumeReport = Readonly<Static<typeof VolumeReport>>;
 
 export const HostVolumes = Type.Object({

@@ -9,7 +9,6 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import {
   isInSyncOn,
   labelOf,
-  standbyOf,
   volumeSetOf,
   volumeSetsOf,
   volumesOn,
@@ -38,7 +37,7 @@ interface Deps {
 /** The set has another owner or target by now. */
 class Superseded extends Error {}
 
-/** Hands this host's sets of volumes over to their replicas' hosts: on request, or because a copy here fails. */
+/** Hands this host's sets of volumes over to the hosts to which they are to move. */
 export class Handovers {
   readonly #deps: Deps;
   /** The volumes in a handover, and those of them that must serve no new user. */
@@ -61,15 +60,12 @@ export class Handovers {
 
   /** Starts the handovers that are due. */
   update(signal: AbortSignal): void {
-    const { registry, self, reconcilerOf, downMs } = this.#deps;
-    const isFaulty = ({ id }: Volume): boolean => reconcilerOf(id).owned.hasOwnFault;
-    const due = volumesOn(registry.state, self).owned.filter((one) => one.next !== null || isFaulty(one));
+    const { registry, self } = this.#deps;
+    const due = volumesOn(registry.state, self).owned.filter(({ next }) => next !== null);
     for (const set of volumeSetsOf(registry.state, due)) {
-      if (set.volumes.some(({ id }) => this.#busy.has(id))) continue;
-      const [standby, moving] = [standbyOf(set), set.volumes.find(({ next }) => next !== null)];
-      if (set.volumes.some(isFaulty) && standby !== null && downMs(standby) === null)
-        void this.#run(set, () => this.#failOver(set, standby), signal);
-      else if (moving?.next) void this.#run(set, this.#move.bind(this, moving, moving.next, signal), signal);
+      const moving = set.volumes.find(({ next }) => next !== null);
+      if (moving?.next && !set.volumes.some(({ id }) => this.#busy.has(id)))
+        void this.#run(set, this.#move.bind(this, moving, moving.next, signal), signal);
     }
   }
 
@@ -85,17 +81,6 @@ export class Handovers {
     } finally {
       for (const { id } of volumes) this.#busy.delete(id);
     }
-  }
-
-  /** The registry's order makes this safe, so the users are killed only once it is done. */
-  async #failOver({ volumes: [volume] }: VolumeSet, to: MemberId): Promise<void> {
-    const { registry, log } = this.#deps;
-    if (volume === undefined) return;
-    log.warn(
-      { volume: labelOf(registry.state, volume) },
-      "a volume fails on this host, and moves to its replica's",
-    );
-    await commit(registry, { type: "volume.switch", id: volume.id, term: volume.term, to, rebuilds: true });
   }
 
   /** Cancels the move if it fails. */

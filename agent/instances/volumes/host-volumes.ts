@@ -43,6 +43,7 @@ import { serveVolumeReplicas } from "./volume-replicas.ts";
 import type { VolumeRoot } from "./volume-root.ts";
 import { volumeTasks } from "./volume-tasks.ts";
 import { VolumeTransfers } from "./volume-transfers.ts";
+import { reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
 
 const WATCH_MS = { busy: 250, idle: 2000, unused: 600_000 };
 const STOP_POLL_MS = 20;
@@ -114,6 +115,8 @@ export class HostVolumes implements AsyncDisposable {
     const takeovers = new Takeovers({
       ...common,
       file: files,
+      faultOf: (volume) =>
+        reportOfVolume({ registry: deps.registry.state, membership: deps.membership }, volume)?.fault,
       silenceOf: (ids) => silenceOn(this.#portsOf(ids)),
     });
     this.replicas = serveVolumeReplicas({ ...common, files });
@@ -328,10 +331,7 @@ export class HostVolumes implements AsyncDisposable {
         },
         holdUsers: (volume, signal) => this.#holdUsers(volume, signal),
         wakeUsers: (volume) => uuidsOf(volume).forEach((uuid) => users.wake(uuid)),
-        onChange: () => {
-          this.#watching.wake();
-          onChange();
-        },
+        onChange,
         onGone: () => {
           if (this.#volumes.get(id) === created) this.#volumes.delete(id);
           void created[Symbol.asyncDispose]();

@@ -19,7 +19,7 @@ export interface LocalVolumeDeps extends Omit<
   readonly root: VolumeRoot;
   readonly holdUsers: (volume: Volume, signal: AbortSignal) => Promise<Disposable>;
   readonly wakeUsers: (volume: Volume) => void;
-  /** Called when its report may have changed, or it has a fault. */
+  /** Called when its report has changed. */
   readonly onChange: () => void;
   readonly onGone: () => void;
 }
@@ -78,7 +78,7 @@ export class LocalVolume implements AsyncDisposable {
   get report(): VolumeReport | null {
     const volume = this.#owned;
     if (volume === undefined) return null;
-    const [{ owned, failure }, { usedMib }] = [this.reconciler, this.#growth];
+    const [{ owned, failure, fault }, { usedMib }] = [this.reconciler, this.#growth];
     const { percent: resynced } = owned.resyncs;
     const ofResync =
       volume.replica?.state === "behind" ? owned.resyncs.lastErrorWith(volume.replica.host) : undefined;
@@ -91,6 +91,7 @@ export class LocalVolume implements AsyncDisposable {
       ...(usedMib !== undefined && { usedMib }),
       ...(resynced !== undefined && { resynced: resynced - (resynced % 5) }),
       ...(why !== undefined && { why }),
+      ...(fault !== undefined && { fault }),
     };
   }
 
@@ -121,8 +122,7 @@ export class LocalVolume implements AsyncDisposable {
   #notify(): void {
     const [before, volume] = [this.#seen, this.#owned];
     this.#seen = { report: JSON.stringify(this.report), isReady: this.isReady };
-    const hasChanged = this.#seen.report !== before.report;
-    if (hasChanged || this.reconciler.owned.hasOwnFault) this.#deps.onChange();
+    if (this.#seen.report !== before.report) this.#deps.onChange();
     if (volume !== undefined && this.#seen.isReady && !before.isReady) this.#deps.wakeUsers(volume);
   }
 }

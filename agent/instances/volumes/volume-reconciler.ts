@@ -12,6 +12,7 @@ import type { Volume } from "#shared/registry/records/volume.ts";
 import type { Setup } from "./copy-interface.ts";
 import { commit, seenOf } from "./mirror.ts";
 import { OwnedVolume, type Constraints, type OwnerDeps } from "./owned-volume.ts";
+import type { OwnerFault } from "#shared/model/volume-reports.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const WAIT_MS = { mounted: 250, standby: 5000, unused: 600_000 };
@@ -48,6 +49,12 @@ export class VolumeReconciler implements AsyncDisposable {
     this.#loop = new Loop(deps, (signal) => this.#reconcile(signal), {
       onError: (err) => deps.log.error({ err }, "failed to reconcile a volume"),
     });
+  }
+
+  /** What keeps an owner from serving the volume. */
+  get fault(): OwnerFault | undefined {
+    if (this.owned.hasOwnFault) return "copy";
+    return this.failure === null ? undefined : "control";
   }
 
   start(): void {

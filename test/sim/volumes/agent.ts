@@ -16,6 +16,7 @@ import { USER, type Machine } from "./machine.ts";
 import { AgentProcess } from "./process.ts";
 import { linkOf } from "./replica-link.ts";
 import type { World } from "./world.ts";
+import type { OwnerFault } from "#shared/model/volume-reports.ts";
 
 const WATCH_MS = { busy: 250, idle: 2000 };
 /** The kernel closes a replica's connection after this much silence; see serve-replica.pl. */
@@ -36,6 +37,8 @@ export class Agent {
   readonly sessions = new Map<string, object>();
   onResume!: Parameters<FileTransport["onRequest"]>[1];
   readonly #volumes = new Map<string, Local>();
+  /** What owners have last reported, by `HOST ID`. */
+  readonly #gossipedFaults = new Map<string, OwnerFault | undefined>();
   readonly #membership: { view(peer: string): HostView };
   readonly #downtimes: HostDowntimes;
   readonly #handovers: Handovers;
@@ -62,6 +65,8 @@ export class Agent {
     const takeovers = new Takeovers({
       ...common,
       file: files,
+      faultOf: ({ id, host }) =>
+        common.downMs(host) === null ? this.#gossipedFaults.get(`${host} ${id}`) : undefined,
       silenceOf: (ids) => Promise.resolve(this.#silenceOf(ids)),
       ...(!world.hasTimers && withoutTimers),
     });
@@ -120,6 +125,14 @@ export class Agent {
       machine.isUserRunning = awaited.length === 0;
       if (machine.isUserRunning) world.onUserStart(machine.peer);
     }
+  }
+
+  #gossip(id: string, fault: OwnerFault | undefined): void {
+    const { world, machine } = this.process;
+    const key = `${machine.peer} ${id}`;
+    for (const [peer, other] of world.agents)
+      if (other.#gossipedFaults.get(key) !== fault && world.viewOf(peer, machine.peer).liveness === "alive")
+        other.process.life.after(world.lagMs(), () => other.#gossipedFaults.set(key, fault));
   }
 
   #isReady(id: string): boolean {
@@ -185,7 +198,7 @@ export class Agent {
         killUsers: () => process.step("kill the user").then(() => void (machine.isUserRunning = false)),
         removeCopy: () => this.files.remove(id),
         onStep: ({ isGone }) => {
-          if (reconciler.owned.hasOwnFault) this.#watching.wake();
+          this.#gossip(id, reconciler.fault);
           if (!machine.isUserRunning && path.setup !== null) this.#reconcileUser({ wakes: false });
           if (!isGone) return;
           this.#volumes.delete(id);

@@ -69,6 +69,16 @@ export const FAULTS = {
     machine.isDiskFailing = true;
     return () => void (machine.isDiskFailing = false);
   },
+  "fill the disk, and the registry's": (world, machine) => {
+    const heal = cut(world, [machine.peer]);
+    machine.isDiskFailing = true;
+    return () => {
+      machine.isDiskFailing = false;
+      heal();
+    };
+  },
+  "cut the links to the replica and the leader": (world, { peer }) =>
+    cut(world, [peer, `${peer} ${anyVolume(world).replica?.host}`]),
   "fail all starts": (_world, machine) => {
     machine.areStartsFailing = true;
     return () => void (machine.areStartsFailing = false);

@@ -8,6 +8,14 @@ const RECOVERY_MS = 90_000;
 /** How soon after the loss of their owner the volumes must be written to again. */
 const FAILOVER_MS = 15_000;
 
+const LOSSES: readonly EventName[] = [
+  "cut the power",
+  "isolate the host",
+  "stall the host",
+  "fill the disk, and the registry's",
+  "cut the links to the replica and the leader",
+];
+
 const NAMES = {
   faults: Object.keys(FAULTS) as EventName[],
   operations: [...Object.keys(OPERATIONS), "move", "move"] as EventName[],
@@ -135,11 +143,7 @@ class Simulation {
   async #loseOwner(): Promise<void> {
     const world = this.#world;
     const starts = world.userStarts;
-    begin(
-      world,
-      world.prng.pick(["cut the power", "isolate the host", "stall the host"] as const),
-      this.#owner(),
-    );
+    begin(world, world.prng.pick(LOSSES), this.#owner());
     await this.#run(() => world.userStarts > starts, FAILOVER_MS, "no host took over in time");
     if (await this.#awaitRedundancy()) this.events.add("rebuilt a replica elsewhere");
   }
