@@ -7,9 +7,10 @@ import { basename, join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 
-import { vi } from "vitest";
+import { expect, vi } from "vitest";
 
-import { debianImages } from "#test/support/instances/oci-images.ts";
+import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
+import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
@@ -19,9 +20,10 @@ import type { VolumeSummary } from "#shared/contract/volumes.ts";
 // MariaDB, a SQLite database that two services write, and Gitea, on named volumes of three packaged hosts. Their clients
 // run in the network of a fourth.
 
-export const VOLUME_STACK_SKIP_REASON = existsSync("/opt/muster-tests/gitea")
-  ? null
-  : ".ci/setup installs Gitea with micromamba";
+export const VOLUME_STACK_SKIP_REASON =
+  CONTAINER_SKIP_REASON ??
+  OCI_SKIP_REASON ??
+  (existsSync("/opt/muster-tests/gitea") ? null : ".ci/setup installs Gitea with micromamba");
 export const SERVICES = ["mariadb", "web", "worker", "gitea"] as const;
 export const VOLUMES = ["mysql", "shared", "repositories"] as const;
 type Service = (typeof SERVICES)[number];
@@ -189,16 +191,81 @@ export class VolumeStack implements AsyncDisposable {
     await vi.waitFor(check, PATIENT).catch((error: unknown) => this.#fail(String(error)));
   }
 
-  /** Returns, by service, the acknowledged writes that it lacks and the result of its own check. */
-  async check(): Promise<unknown> {
+  /** Asserts that each service has all acknowledged writes, and passes its own check. */
+  async expectWhole(): Promise<void> {
     const checked = once(this.#events, "checked");
     this.#clients.stdin.write("\n");
-    return JSON.parse(String((await checked)[0]));
+    expect(JSON.parse(String((await checked)[0]))).toEqual(
+      Object.fromEntries(SERVICES.map((service) => [service, { lost: [], check: "ok" }])),
+    );
   }
 
-  async stopClients(): Promise<void> {
+  async expectRecovery(): Promise<void> {
+    await untilAlive(this.hosts, NAMES.length);
+    await this.untilRedundant();
+    await this.untilWritten();
+    await this.expectWhole();
+  }
+
+  /** Runs statements in MariaDB's container. */
+  sql(statements: string, instance = "mariadb"): Promise<string> {
+    return this.run(
+      `muster instances exec ${instance} -- mariadb --user=shop --password=${PASSWORD} --skip-column-names shop --execute "${statements}" </dev/null`,
+    );
+  }
+
+  /** Adds random rows to the table `bulk`. */
+  async fillDatabase(mib: number): Promise<void> {
+    await this.untilWritten(["mariadb"]);
+    // Sixteen such rows fill a page of 16 KiB.
+    const insert = "INSERT INTO bulk (note) SELECT RANDOM_BYTES(900) FROM seq_1_to_65536;";
+    await this.sql(insert.repeat(mib / 64));
+  }
+
+  /** Drops all packets between a host and these others until the result is disposed. */
+  async cut(host: string, others: readonly string[]): Promise<AsyncDisposable> {
+    const addresses = `{ ${others.map(addressOf).join(", ")} }`;
+    await this.run(
+      `nft -f - <<'END'
+table ip cut {
+  chain in { type filter hook prerouting priority -400; iifname host0 ip saddr ${addresses} drop; }
+  chain out { type filter hook postrouting priority 400; oifname host0 ip daddr ${addresses} drop; }
+}
+END`,
+      host,
+    );
+    const heal = async (): Promise<void> => {
+      await this.run("nft delete table ip cut", host);
+    };
+    return { [Symbol.asyncDispose]: heal };
+  }
+
+  /** Stops all services, and checks the repository and both copies of each volume. */
+  async stopAndExpectClean(): Promise<void> {
+    // git fsck takes the objects of a concurrent push for missing ones.
     this.#clients.kill("SIGKILL");
     await once(this.#clients, "exit");
+    await this.run("muster instances restart gitea");
+    await this.run(
+      `muster instances exec gitea -- git -C /data/data/gitea-repositories/dev/notes.git fsck --full </dev/null`,
+    );
+    const stopped = (section: object, fields: object) =>
+      Object.fromEntries(
+        Object.entries(section).map(([name, spec]) => [name, { ...(spec as object), ...fields }]),
+      );
+    await this.apply({
+      instances: stopped(MANIFEST.instances, { state: "down" }),
+      scaling_groups: stopped(MANIFEST.scaling_groups, { size: 0 }),
+    });
+    const units = () =>
+      Promise.all(NAMES.map((host) => this.run("systemctl list-units --no-legend 'muster-volume-*'", host)));
+    await expect.poll(async () => (await units()).join(""), PATIENT).toBe("");
+    const script = `for file in $(find /var/lib/muster -path '*/muster-volumes/*/disk-*'); do e2fsck -fn $file >&2; basename $file; done`;
+    const checked = (await Promise.all(NAMES.map((host) => this.run(script, host))))
+      .join("")
+      .trim()
+      .split("\n");
+    expect([...Map.groupBy(checked, (name) => name).values()].map(({ length }) => length)).toEqual([2, 2, 2]);
   }
 
   async #fail(message: string): Promise<never> {
