@@ -55,7 +55,7 @@ const JOURNEYS = [
 const VM_AND_CONTAINERS = [
   "integration/engines/{containers,container-*,virtual-machines}",
   "integration/programs/{workload-network,volume-data-path}",
-  "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,container-volume*,health-checks,containers-on-debian,lvm-volumes,wordpress,redmine,recover-everything}",
+  "package/systemd/{vms-and-containers,compose-stack,deployer-pipeline,container-fields,container-processes,container-volume*,volumes-on-debian,health-checks,containers-on-debian,lvm-volumes,wordpress,redmine,recover-everything}",
 ];
 const INSTANCE_DRIVERS = [
   "integration/engines/{*instance*,scaling-groups,haproxy-*,os-definitions,process-*}",

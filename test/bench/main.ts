@@ -44,11 +44,12 @@ import { benchSafeFailover } from "#test/bench/safe-failover.ts";
 import { benchWorkloadNetwork } from "#test/bench/workload-network.ts";
 import { benchSoak } from "#test/bench/soak/soak.ts";
 import { benchMajorUpgrade } from "#test/bench/postgres/major-upgrade.ts";
+import { benchVolumes } from "./volumes.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/reference/results/bench.md in about 90 minutes. `npm run bench -- --only commit,many` runs only the named
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
-// `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`. `programs`, `containers` and `network`
+// `--redis-mb` and `--tarantool-mb` size `large-redis` and `large-tarantool`. `programs`, `containers`, `volumes` and `network`
 // install the package, or the one that MUSTER_TEST_DEB names, on hosts with systemd; they need root and what .ci/setup installs.
 // So does `soak`, which takes two hours, runs only if it is named, and fails if something keeps growing.
 
@@ -98,6 +99,7 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   programs: () => benchPackagedPrograms(report),
   network: () => benchWorkloadNetwork(report),
   containers: () => benchContainerStart(report),
+  volumes: () => benchVolumes(report, runs),
   machines: () => withFleet((fleet) => benchVms(report, fleet)),
   senlin: () => withFleet((fleet) => benchSenlinApi(report, fleet, runs, Math.ceil(seconds / 2))),
   reads: () => benchReads(report, comparison),

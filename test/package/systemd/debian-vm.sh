@@ -11,6 +11,7 @@ set -euo pipefail
 verb=$1 dir=$2
 packages=linux-image-cloud-amd64,systemd,systemd-sysv,dbus,udev,kmod,apparmor,openssh-server,ufw,docker.io
 packages=$packages,curl,procps,iproute2,nftables,wireguard-tools,dnsmasq-base,conntrack,e2fsprogs,runc,catatonit,skopeo,umoci
+packages=$packages,qemu-utils,qemu-system-common,nbdkit,libnbd-bin
 
 build() {
 	local release=$1 extra=""
