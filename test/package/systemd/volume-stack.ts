@@ -207,19 +207,24 @@ export class VolumeStack implements AsyncDisposable {
     await this.expectWhole();
   }
 
-  /** Runs statements in MariaDB's container. */
-  sql(statements: string, instance = "mariadb"): Promise<string> {
+  #sql(statements: string): Promise<string> {
     return this.run(
-      `muster instances exec ${instance} -- mariadb --user=shop --password=${PASSWORD} --skip-column-names shop --execute "${statements}" </dev/null`,
+      `muster instances exec mariadb -- mariadb --user=shop --password=${PASSWORD} --skip-column-names shop --execute "${statements}" </dev/null`,
     );
   }
 
-  /** Adds random rows to the table `bulk`. */
+  /** Adds random rows to the table `bulk` while the volume has one copy, which is faster, and then asks for a replica. */
   async fillDatabase(mib: number): Promise<void> {
-    await this.untilWritten(["mariadb"]);
+    const setReplicas = async (replicas: number): Promise<void> => {
+      await this.apply({ volumes: { mysql: { ...MANIFEST.volumes.mysql, replicas } } });
+      await this.run("muster instances restart mariadb");
+      await this.untilWritten(["mariadb"]);
+    };
+    await setReplicas(1);
     // Sixteen such rows fill a page of 16 KiB.
     const insert = "INSERT INTO bulk (note) SELECT RANDOM_BYTES(900) FROM seq_1_to_65536;";
-    await this.sql(insert.repeat(mib / 64));
+    await this.#sql(insert.repeat(mib / 64));
+    await setReplicas(2);
   }
 
   /** Drops all packets between a host and these others until the result is disposed. */

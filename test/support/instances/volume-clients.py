@@ -12,7 +12,7 @@ TIMEOUT_S = 3
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def git(*args, timeout=15):
+def git(*args, timeout=8):
     env = {"PATH": os.environ["PATH"], "GIT_TERMINAL_PROMPT": "0", "EMAIL": "dev@example.com", "HOME": directory}
     command = ["git", "-C", directory, "-c", "user.name=dev", *args]
     return subprocess.run(command, env=env, timeout=timeout, check=True, capture_output=True, text=True).stdout
