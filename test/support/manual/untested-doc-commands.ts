@@ -49,10 +49,6 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
     ],
   },
   {
-    why: "the tests' hosts cannot reach a mirror, and have these packages",
-    commands: ["apt-get install qemu-utils qemu-system-common nbdkit libnbd-bin"],
-  },
-  {
     why: "it fetches all dependencies of a commit from the internet",
     commands: ["npm run released -- COMMIT"],
   },
