@@ -5,7 +5,6 @@ import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { readableCertificateOf } from "#shared/acme/order-schedule.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import {
@@ -16,6 +15,7 @@ import {
 } from "#shared/registry/records/site-certificate.ts";
 import { failureOf } from "./ca-problems.ts";
 import { generateKey } from "./keys.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 export interface AttemptDeps {
   readonly registry: Pick<Registry, "submit">;
@@ -161,8 +161,7 @@ export async function commit(
   command: Command,
   signal?: AbortSignal,
 ): Promise<void> {
-  const { result } = await registry.submit(command, { by: "agent", ...(signal && { signal }) });
-  if (!result.ok) throw AppError.of(result.refusal);
+  await submitOrThrow(registry, command, { ...(signal && { signal }) });
 }
 
 export function encryptPem({ secrets }: Pick<AttemptDeps, "secrets">, pem: string, context: string) {

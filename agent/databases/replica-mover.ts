@@ -5,12 +5,12 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { parseAddress } from "#shared/databases/discovery/advertised-sets.ts";
 import { ACTION_MS, BACKOFF_MS, REPORT_MS } from "#shared/databases/ha/timing.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { canonicalAddress } from "#shared/lib/ip-address.ts";
 import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import type { ProvisionedDatabases } from "./provisioned-databases.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier" | "submit">;
@@ -97,7 +97,6 @@ export class ReplicaMover implements AsyncDisposable {
     });
     if (moves.length === 0) return;
     const options = { by: "agent", timeoutMs: ACTION_MS, signal };
-    const { result } = await registry.submit({ type: "config.move_nodes", moves }, options);
-    if (!result.ok) throw AppError.of(result.refusal);
+    await submitOrThrow(registry, { type: "config.move_nodes", moves }, options);
   }
 }

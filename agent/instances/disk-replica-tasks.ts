@@ -4,6 +4,7 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 // Host tasks that jobs run for an instance's disk replica.
 
@@ -45,8 +46,7 @@ export async function holdToReplace(
   const to = registry.state.instances.get(uuid)?.replica?.host;
   if (to !== undefined) {
     const command = { type: "instance.mirror", uuid, to } as const;
-    const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
-    if (!result.ok) throw AppError.of(result.refusal);
+    await submitOrThrow(registry, command, { timeoutMs: QUORUM_TIMEOUT_MS });
   }
   return stack.move();
 }

@@ -24,6 +24,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { Delivery, deliveryOf } from "./drivers/delivered-secrets.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 import type { Provide } from "./drivers/driver-interface.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 /** Limit on outgoing migrations per host. More would share the same link and each take longer. */
 const CONCURRENT_MIGRATIONS_MAX = 2;
@@ -194,8 +195,7 @@ export class Migrations {
       throw new AppError("change_refused", { what: `receive ${name}`, reason: errorMessage(error) });
     });
     const command = { type: "instance.migrated", uuid, migration: ref.index } as const;
-    const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
-    if (!result.ok) throw AppError.of(result.refusal);
+    await submitOrThrow(registry, command, { timeoutMs: QUORUM_TIMEOUT_MS });
     return null;
   }
 

@@ -1,10 +1,10 @@
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Logins } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { LOGIN_FIELDS, type ReplicaLogins } from "#shared/registry/records/database-node.ts";
 import type { DatabasePatch } from "#shared/registry/reducers/database-patch.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 export interface CommitDeps {
   readonly registry: Registry;
@@ -38,11 +38,7 @@ export async function commitPatch(
   const id = String(job);
   signal.throwIfAborted();
   const expect = { topic: "jobs", id, version: versionOf(registry.state, "jobs", id) } as const;
-  const { result } = await registry.submit(
-    { type: "database.change", ...patch },
-    { by: "agent", signal, expect },
-  );
-  if (!result.ok) throw AppError.of(result.refusal);
+  await submitOrThrow(registry, { type: "database.change", ...patch }, { signal, expect });
 }
 
 async function encryptLogins(logins: CommitDeps["logins"], clear: ReplicaLogins, signal: AbortSignal) {

@@ -20,7 +20,6 @@ import { tunnelMtuOf } from "#shared/cluster/network/peers.ts";
 import { namedPortsOf } from "#shared/cluster/network/private-ports.ts";
 import { registrationOf } from "#shared/cluster/network/registration.ts";
 import { hostNamesOf } from "#shared/cluster/network/services.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import type { TunnelProbe } from "#shared/issues/doctor-checks.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -41,6 +40,7 @@ import { NO_MEMORY, readNetworkMemory } from "./network-memory.ts";
 import type { RootAccess } from "./root-access.ts";
 import type { TunnelKeys } from "./tunnel-key.ts";
 import { TunnelMonitor } from "./tunnel-monitor.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 const TOPICS: readonly Topic[] = [
   "cluster",
@@ -404,8 +404,7 @@ export class WorkloadNetwork implements InstanceNetwork, NetworkHealth, AsyncDis
     const command =
       member && this.#machine && registrationOf(member, { ...own, level: registry.state.level });
     if (!command) return;
-    const { result } = await registry.submit(command, { by: "agent", signal });
-    if (!result.ok) throw AppError.of(result.refusal);
+    await submitOrThrow(registry, command, { signal });
   }
 
   #noteProbe(key: string, isNarrow: boolean): void {

@@ -2,7 +2,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { whyUnschedulable } from "#shared/instances/cluster-view.ts";
 import { switchoverHostOf } from "#shared/instances/volumes/redundancy.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -14,6 +13,7 @@ import { labelOf, volumeSetOf, volumeSetsOf, volumesOn } from "#shared/registry/
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 const POLL_MS = 100;
 
@@ -99,6 +99,5 @@ async function endRun({ registry, self }: SwitchoverDeps, { uuid }: Instance): P
 }
 
 async function commit({ registry }: SwitchoverDeps, command: Command): Promise<void> {
-  const { result } = await registry.submit(command, { by: "agent", timeoutMs: SHUTDOWN_SILENCE_MS_MAX });
-  if (!result.ok) throw AppError.of(result.refusal);
+  await submitOrThrow(registry, command, { timeoutMs: SHUTDOWN_SILENCE_MS_MAX });
 }

@@ -8,7 +8,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { FileTransport } from "#agent/ports/mesh-transport.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -22,6 +21,7 @@ import { DiskFile } from "./disk-file.ts";
 import { claimDisks, readHistory } from "./writer-history.ts";
 import { probeNbdServer } from "./nbd-probe.ts";
 import { OPEN } from "./protocol.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const REQUEST_TIMEOUT_MS = 120_000;
@@ -319,8 +319,7 @@ export class ReplicationPrimary implements AsyncDisposable {
 
   async #submit(command: Command): Promise<void> {
     const { registry } = this.#deps;
-    const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
-    if (!result.ok) throw AppError.of(result.refusal);
+    await submitOrThrow(registry, command, { timeoutMs: QUORUM_TIMEOUT_MS });
   }
 }
 

@@ -2,9 +2,9 @@ import { requireInstance } from "#agent/instances/path-component-validation.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { SavedSettings } from "#shared/contract/saved-settings.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { restoreSettings } from "#shared/manifest/saved-specs.ts";
 import { mapValues, reencrypted, type ValueCipher } from "#shared/model/workload-values.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 const SUBMIT_TIMEOUT_MS = 10_000;
 
@@ -21,8 +21,7 @@ export async function applySavedSettings(
   const settings = mapValues(saved, (value) => reencrypted(value, cipher));
   const { commands, log } = restoreSettings(registry.state, requireInstance(registry, uuid), settings);
   for (const command of commands) {
-    const { result } = await registry.submit(command, { by: "agent", timeoutMs: SUBMIT_TIMEOUT_MS });
-    if (!result.ok) throw AppError.of(result.refusal);
+    await submitOrThrow(registry, command, { timeoutMs: SUBMIT_TIMEOUT_MS });
   }
   for (const line of log) appendLog(line);
 }

@@ -19,6 +19,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { DISKS_HEADER, TRANSFER_IDLE_TIMEOUT_MS } from "./import-listener.ts";
 import { DomainSecret, type TransferEndpoint } from "./cross-cluster-message-signing.ts";
 import type { TlsIdentity } from "./tls-identity.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 const QUORUM_TIMEOUT_MS = 30_000;
 /** Total time for which the commit request to the receiving cluster is retried. */
@@ -207,8 +208,7 @@ export class RemoteSender {
 
   async #submit(command: Command): Promise<void> {
     const { registry } = this.#deps;
-    const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
-    if (!result.ok) throw AppError.of(result.refusal);
+    await submitOrThrow(registry, command, { timeoutMs: QUORUM_TIMEOUT_MS });
   }
 }
 

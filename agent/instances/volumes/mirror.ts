@@ -2,11 +2,11 @@ import type { Guest, Progress } from "#agent/instances/replication/resync.ts";
 import { HostDelay } from "#agent/lib/host-delay.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
 import type { CopyFile, DataPath, ReplicaLink, Setup } from "./copy-interface.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 
@@ -22,9 +22,7 @@ export interface MirrorDeps {
 
 /** Returns the command's log index. Rejects if the registry refuses it. */
 export async function commit(registry: Pick<Registry, "submit">, command: Command): Promise<number> {
-  const { index, result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
-  if (!result.ok) throw AppError.of(result.refusal);
-  return index;
+  return await submitOrThrow(registry, command, { timeoutMs: QUORUM_TIMEOUT_MS });
 }
 
 /** The part of a command that makes it apply only to the volume as the owner has seen it. */

@@ -9,6 +9,7 @@ import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 /** Timeout for the new cluster's first commit, for which this agent is the only voter. */
 const COMMIT_TIMEOUT_MS = 15_000;
@@ -54,12 +55,11 @@ export async function createCluster(
     await step("found", () => runtime.found(identity));
     signal.throwIfAborted();
     await step("commit", async () => {
-      const { result } = await runtime.registry.submit(command, {
+      await submitOrThrow(runtime.registry, command, {
         by: username,
         timeoutMs: COMMIT_TIMEOUT_MS,
         signal,
       });
-      if (!result.ok) throw AppError.of(result.refusal);
       if (request.identity.addr === undefined && member.mesh_addrs.length > 1) {
         const guess = { type: "member.update", peer: member.peer, addr_is_guess: true } as const;
         await runtime.registry.submit(guess, { by: "agent", timeoutMs: COMMIT_TIMEOUT_MS, signal });

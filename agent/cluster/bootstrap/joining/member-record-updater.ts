@@ -14,10 +14,10 @@ import {
   planMemberRename,
   type OwnMemberFacts,
 } from "#shared/cluster/bootstrap/member-record-updates.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { PREVIOUS_LEVEL } from "#shared/registry/rules-level.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 const COMMIT_TIMEOUT_MS = 15_000;
 const BACKOFF_MS_MIN = 250;
@@ -129,12 +129,10 @@ export class MemberRecordUpdater implements AsyncDisposable {
             this.#renameCommand(facts) ??
             (await this.#addressCommand(facts)));
       if (command === null) return;
-      const { result } = await registry.submit(command, {
-        by: "agent",
+      await submitOrThrow(registry, command, {
         timeoutMs: COMMIT_TIMEOUT_MS,
         signal,
       });
-      if (!result.ok) throw AppError.of(result.refusal);
       if ("addr" in command) log.warn({ address: command.addr }, "this host has a new cluster address");
       else log.info({ command: command.type }, "updated this host's member record");
       // An earlier level may drop fields of the update. Its raise needs only the version.

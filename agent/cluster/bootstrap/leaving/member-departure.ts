@@ -19,6 +19,7 @@ import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { instancesByName, hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { unreplicatedVolumesOn } from "#shared/registry/queries/volumes.ts";
+import { submitOrThrow } from "#agent/lib/submit-or-throw.ts";
 
 /** Timeout for this host to return to `idle` after its removal from the cluster. */
 const IDLE_MS_MAX = 10_000;
@@ -199,11 +200,11 @@ export class Departure implements DeparturePort, AsyncDisposable {
 
   async #removeMember(peer: MemberId, options: SubmitOptions): Promise<void> {
     const { registry } = this.#deps;
-    const { result } = await registry.submit(
+    await submitOrThrow(
+      registry,
       { type: "member.remove", peer },
       { timeoutMs: COMMIT_TIMEOUT_MS, ...options },
     );
-    if (!result.ok) throw AppError.of(result.refusal);
   }
 
   #checkForRemoval(): void {
