@@ -220,6 +220,7 @@ export class VolumeStack implements AsyncDisposable {
       await this.run("muster instances restart mariadb");
       await this.untilWritten(["mariadb"]);
     };
+    await this.untilWritten(["mariadb"]);
     await setReplicas(1);
     // Sixteen such rows fill a page of 16 KiB.
     const insert = "INSERT INTO bulk (note) SELECT RANDOM_BYTES(900) FROM seq_1_to_65536;";
