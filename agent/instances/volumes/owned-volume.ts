@@ -72,11 +72,11 @@ export class OwnedVolume {
     if (this.#deps.path.setup === null) this.#awaitedMs ??= this.#usedMs;
   }
 
-  /** Whether it is served without replication for a reason that has ceased, and no user prevents a change. */
+  /** Whether it is served with or without replication for a reason that has ceased, and no user prevents a change. */
   isOutdated(volume: Volume): boolean {
     const { path } = this.#deps;
-    const isPlain = path.setup?.mode === "plain" && this.whyPlain === undefined;
-    return isPlain && this.#isToReplicate(volume) && !this.isGrowing && !path.isMounted();
+    if (path.setup === null || this.whyPlain !== undefined || this.isGrowing) return false;
+    return (path.setup.mode === "plain") === this.#isToReplicate(volume) && !path.isMounted();
   }
 
   /** Takes the next step, and returns the time until the one after it. */
