@@ -39,17 +39,21 @@ sub readReplica {
 	return receive(512);
 }
 
-my ($heard, $flowed, $written) = (uptime(), uptime(), 0);
+my $heard = uptime();
+# For reads and for writes: how many have completed, and when that last changed or none was pending.
+my @done = (0, 0);
+my @flowed = ($heard, $heard);
 while (1) {
 	my $isMirrored = contents('arguments') =~ /driver=quorum/;
 	my $isHeard = !$isMirrored || eval { readReplica() };
-	my ($now, $completed, $pending) = (uptime(), (split ' ', contents("/sys/block/$device/stat"))[4, 8]);
+	my ($now, @completed) = (uptime(), (split ' ', contents("/sys/block/$device/stat"))[0, 4]);
+	my @pending = split ' ', contents("/sys/block/$device/inflight");
 	# On a slow link, a read may wait behind writes, which prove the replica's responses too.
-	$heard = $now if $isHeard || $completed != $written;
-	$flowed = $now if !$isMirrored || $pending == 0 || $completed != $written;
+	$heard = $now if $isHeard || $completed[1] != $done[1];
+	$flowed[$_] = $now for grep { !$isMirrored || $pending[$_] == 0 || $completed[$_] != $done[$_] } 0, 1;
 	die "the replica has not responded for $SILENCE_S s\n" if $now - $heard >= $SILENCE_S;
-	die "the volume's disk has not responded for $STUCK_S s\n" if $now - $flowed >= $STUCK_S;
-	$written = $completed;
+	die "the volume's disk has not responded for $STUCK_S s\n" if grep { $now - $_ >= $STUCK_S } @flowed;
+	@done = @completed;
 	if ($isHeard) {
 		unlink 'silent';
 	} else {

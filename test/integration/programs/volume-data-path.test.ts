@@ -132,6 +132,18 @@ describe.skipIf(VOLUME_SKIP_REASON !== null)("a volume's data path", () => {
     },
   );
 
+  test.runIf(IS_EXTENDED)(
+    "a volume that is only read, without a pause, is not taken for stuck",
+    { timeout: 120_000 },
+    async () => {
+      await using pair = await mirrored();
+      await pair.owner.run(`for _ in $(seq 16); do
+        (while ((SECONDS < 65)); do dd if=$device of=/dev/null bs=4k iflag=direct status=none; done) &
+      done; wait`);
+      expect(pair.owner.path.isAlive()).toBe(true);
+    },
+  );
+
   test.each(["nbdfuse", "nbdkit", "volume-copy.sh"])(
     "the volume ends with %s, and starts again",
     async (program) => {

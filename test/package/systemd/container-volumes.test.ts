@@ -8,6 +8,7 @@ import { mentioned } from "#test/support/manual/doc-commands.ts";
 // No acknowledged write to a volume is lost, whatever happens to one of three packaged hosts, or to the power of all.
 
 const deb = uncompressedPackage();
+const DATABASE_MIB = 2048;
 const LONG = { timeout: 900_000 };
 const PATIENT = { timeout: 120_000, interval: 500 };
 
@@ -20,10 +21,14 @@ describe.skipIf(deb === "" || VOLUME_STACK_SKIP_REASON !== null)("volumes under 
 
   beforeAll(async () => {
     stack = await VolumeStack.start(deb);
-    await stack.fillDatabase(2048);
     await stack.expectRecovery();
   }, 1_800_000);
   afterAll(() => stack?.[Symbol.asyncDispose]());
+
+  test("a volume with 2 GB gets its replica while MariaDB is written to", async () => {
+    await stack.fillDatabase(DATABASE_MIB);
+    await stack.expectRecovery();
+  });
 
   test("a before_release and a run share their group's volume", async () => {
     const before_release = ["sh", "-c", "echo migrated >/data/note"];
@@ -128,6 +133,12 @@ describe.skipIf(deb === "" || VOLUME_STACK_SKIP_REASON !== null)("volumes under 
   test("all hosts lose power at once", async () => {
     await stack.hosts.cutPower(NAMES);
     await stack.expectRecovery();
+  });
+
+  test("MariaDB's large table is whole", async () => {
+    expect(await stack.sql("CHECK TABLE bulk; SELECT COUNT(*) FROM bulk")).toContain(
+      `\tOK\n${DATABASE_MIB * 1024}\n`,
+    );
   });
 
   test("both copies of each volume, and the repository, are clean", () => stack.stopAndExpectClean());

@@ -5,7 +5,7 @@ import { mkdtempDisposable } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { createInterface } from "node:readline";
-import { promisify } from "node:util";
+import { isDeepStrictEqual, promisify } from "node:util";
 
 import { expect, vi } from "vitest";
 
@@ -195,9 +195,9 @@ export class VolumeStack implements AsyncDisposable {
   async expectWhole(): Promise<void> {
     const checked = once(this.#events, "checked");
     this.#clients.stdin.write("\n");
-    expect(JSON.parse(String((await checked)[0]))).toEqual(
-      Object.fromEntries(SERVICES.map((service) => [service, { lost: [], check: "ok" }])),
-    );
+    const found = String((await checked)[0]);
+    const whole = Object.fromEntries(SERVICES.map((service) => [service, { lost: [], check: "ok" }]));
+    if (!isDeepStrictEqual(JSON.parse(found), whole)) await this.#fail(found);
   }
 
   async expectRecovery(): Promise<void> {
@@ -207,7 +207,7 @@ export class VolumeStack implements AsyncDisposable {
     await this.expectWhole();
   }
 
-  #sql(statements: string): Promise<string> {
+  sql(statements: string): Promise<string> {
     return this.run(
       `muster instances exec mariadb -- mariadb --user=shop --password=${PASSWORD} --skip-column-names shop --execute "${statements}" </dev/null`,
     );
@@ -224,7 +224,9 @@ export class VolumeStack implements AsyncDisposable {
     await setReplicas(1);
     // Sixteen such rows fill a page of 16 KiB.
     const insert = "INSERT INTO bulk (note) SELECT RANDOM_BYTES(900) FROM seq_1_to_65536;";
-    await this.#sql(insert.repeat(mib / 64));
+    await this.sql(
+      `CREATE TABLE bulk (n INT AUTO_INCREMENT PRIMARY KEY, note BLOB); ${insert.repeat(mib / 64)}`,
+    );
     await setReplicas(2);
   }
 

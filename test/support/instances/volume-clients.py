@@ -48,17 +48,14 @@ def stored_pushes(address):
 
 
 def stored_rows(address):
-    status = sql(address, "CHECK TABLE orders, bulk", timeout=600)
+    status = sql(address, "CHECK TABLE orders", timeout=60)
     return [n for (n,) in sql(address, "SELECT n FROM orders")], " ".join({row[3] for row in status}).lower()
 
 
-TABLES = [
-    "CREATE TABLE IF NOT EXISTS orders (n INT PRIMARY KEY, note BLOB)",
-    "CREATE TABLE IF NOT EXISTS bulk (n INT AUTO_INCREMENT PRIMARY KEY, note BLOB)",
-]
+TABLE = "CREATE TABLE IF NOT EXISTS orders (n INT PRIMARY KEY, note BLOB)"
 # For each service: how to write N, and how to read all that it has, with the result of its own check.
 SERVICES = {
-    "mariadb": (lambda at, n: sql(at, *TABLES, f"INSERT INTO orders VALUES ({n}, REPEAT('x', 2000))"), stored_rows),
+    "mariadb": (lambda at, n: sql(at, TABLE, f"INSERT INTO orders VALUES ({n}, REPEAT('x', 2000))"), stored_rows),
     "web": (lambda at, n: http(at, 8081, f"web/{n}", b""), lambda at: json.loads(http(at, 8082, "web"))),
     "worker": (lambda at, n: http(at, 8082, f"worker/{n}", b""), lambda at: json.loads(http(at, 8081, "worker"))),
     "gitea": (push, stored_pushes),
