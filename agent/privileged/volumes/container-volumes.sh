@@ -64,10 +64,10 @@ prepareVolume() {
 			return 125
 		fi
 	done
-	# A subdirectory is not what the image has at that path.
+	# A subdirectory is not what the image has at that path, and a tool container must leave an empty volume's mode alone.
 	exec 9<"$2"
 	flock 9
-	fillVolume "$2" "$([ "$4" != . ] || printf %s "$3")"
+	fillVolume "$2" "$([ "$4" != . ] || [ "$MUSTER_ROOT" = tools ] || printf %s "$3")"
 	exec 9<&-
 	mkdir "/run/volume$1"
 	inDirectory "$2/data" "$4" create mount --no-canonicalize --bind . "/run/volume$1" || {
