@@ -3,10 +3,11 @@ import { once } from "node:events";
 // oxlint-disable-next-line no-restricted-imports -- works in a private directory
 import { readdir, rm } from "node:fs/promises";
 import type { Socket } from "node:net";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { CONTAINER_INIT_PATH, EXEC_SOCKET, type Runner } from "#agent/instances/drivers/driver-interface.ts";
+import type { PauseOptions, WritePause } from "#agent/instances/drivers/write-pause.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Container, VolumeMount } from "#agent/ports/privileged.ts";
@@ -21,6 +22,9 @@ const START_TIMEOUT_MS = 60_000;
 
 /** Starts a shell script in a tool container. The connection carries frames, and closes when the signal aborts. */
 export type StartScript = (script: string, signal: AbortSignal) => Promise<Socket>;
+
+/** Freezes the file systems that a tool container mounts as its own, for all their users. */
+type FreezeMounts = (limits: Pick<PauseOptions, "seconds" | "signal">) => Promise<WritePause>;
 
 interface Options {
   readonly directory: string;
@@ -47,7 +51,10 @@ export class ToolShells {
   }
 
   /** Runs `work` with a container that has these mounts. The container is gone afterwards, and also if the agent dies. */
-  async run(mounts: readonly VolumeMount[], work: (start: StartScript) => Promise<void>): Promise<void> {
+  async run(
+    mounts: readonly VolumeMount[],
+    work: (start: StartScript, freeze: FreezeMounts) => Promise<void>,
+  ): Promise<void> {
     const { runtime, directory: parent } = this.#options;
     if (runtime instanceof Error) throw runtime;
     const directory = join(parent, `${PREFIX}${randomBytes(8).toString("hex")}`);
@@ -83,7 +90,8 @@ export class ToolShells {
       await sleep(POLL_MS);
     }
     (await start("cat", ended.signal, FRAME.startLast)).resume();
-    await work(start);
+    const disks = 1 + mounts.filter(({ isOwn }) => isOwn).length;
+    await work(start, (limits) => this.#runner.pauseWrites(basename(directory), { ...limits, disks }));
   }
 }
 
