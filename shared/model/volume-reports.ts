@@ -1,5 +1,7 @@
 import { Type, type Static } from "typebox";
 
+import { Nullable } from "./nullable.ts";
+
 // What a host gossips about its containers' volumes.
 
 export const VOLUME_REPORTS_MAX = 256;
@@ -26,6 +28,9 @@ export const VolumeReport = Type.Object({
    * served. The replica's host acts on these, because an owner with a full disk or no link to the leader commits nothing.
    */
   fault: Type.Optional(Type.Enum(["copy", "control"])),
+  /** For a named volume with scheduled backups; see `InstanceReport`. */
+  newestBackupAt: Type.Optional(Nullable(Type.Integer({ minimum: 0 }))),
+  backupError: Type.Optional(Why),
 });
 export type OwnerFault = NonNullable<VolumeReport["fault"]>;
 export type VolumeReport = Readonly<Static<typeof VolumeReport>>;
