@@ -303,12 +303,6 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
       this.#ensureReconciler(uuid).runExclusive(work);
     const workloads = { driver, drivers: hostDrivers.drivers, storage: this.#storage, runExclusive };
-    this.backups = this.#stack.use(
-      new InstanceBackups(
-        { ...deps, ...disks, ...replacing, ...workloads, onChange: () => this.#changes.schedule() },
-        { ...options.backups, dataDir },
-      ),
-    );
     const { container } = hostDrivers.drivers;
     const users: VolumeUsers = {
       hold: disks.hold,
@@ -321,6 +315,12 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const onChange = (): void => this.#changes.schedule();
     this.containerVolumes = this.#stack.use(
       new HostVolumes({ ...deps, ...forVolumes, storage: this.#storage, users, onChange }, tag),
+    );
+    this.backups = this.#stack.use(
+      new InstanceBackups(
+        { ...deps, ...disks, ...replacing, ...workloads, volumes: this.containerVolumes, onChange },
+        { ...options.backups, dataDir },
+      ),
     );
     const stores = [vmReplicas({ ...deps, ...workloads, self }), this.containerVolumes.replicas];
     new ReplicationSecondary({ ...deps, stores }).serve();
@@ -444,7 +444,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       quoted += 1;
       return quoted <= INSTANCES_WITH_OUTPUT_MAX ? report : { ...report, end: { ...report.end, said: "" } };
     });
-    const registryImages = this.#hostDrivers.registryImages;
+    const [{ registryImages }, volumes] = [this.#hostDrivers, this.containerVolumes.report];
     return {
       ...this.#capabilities,
       ...this.balancerOffer,
@@ -455,7 +455,12 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),
       ...this.#volumes?.offer,
-      ...(this.#hostDrivers.runsContainers && { containerVolumes: this.containerVolumes.report }),
+      ...(this.#hostDrivers.runsContainers && {
+        containerVolumes: {
+          ...volumes,
+          reports: volumes.reports.map((one) => ({ ...one, ...this.backups.schedule.reportFor(one.id) })),
+        },
+      }),
       output: this.#outputDirectory,
       exports: [...this.#exported],
       ...this.#nextImages.hostReport(),

@@ -92,8 +92,8 @@ export class HostLeftovers implements LeftoverListing {
   async #delete({ params, signal }: HostTask): Promise<null> {
     const { registry, directories, openStore } = this.#deps;
     const { kind, name, at } = Value.Parse(LeftoverKey, params);
-    if (kind === "database" || kind === "instance") {
-      const store = await openStore(kind);
+    if (kind === "database" || kind === "instance" || kind === "volume") {
+      const store = await openStore(kind === "volume" ? "instance" : kind);
       const backups = backupsOfDeleted(registry.state, await store.list(signal)).get(name) ?? [];
       // The newest backup goes last, so that an interruption leaves the one that was listed.
       for (const backup of backups.toSorted((a, b) => a.at - b.at))

@@ -8,6 +8,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 import { RESTORE_TASK as RESTORE_DISKS_TASK, SNAPSHOT_TASK } from "#shared/instances/backup-plans.ts";
 import { IMPORT_TASK } from "#shared/instances/operation-plans.ts";
+import { RESTORE_VOLUME_TASK } from "#shared/instances/volumes/backup-plans.ts";
 
 // Which errors of a task pass by themselves. The task then runs again, as it would after its agent's restart.
 
@@ -35,6 +36,7 @@ const WAITS_FOR_PEERS: ReadonlySet<string> = new Set([
   EXPORT_TASK,
   SNAPSHOT_TASK,
   RESTORE_DISKS_TASK,
+  RESTORE_VOLUME_TASK,
   IMPORT_TASK,
 ]);
 

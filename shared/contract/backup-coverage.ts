@@ -25,9 +25,9 @@ const CoveredDisk = Type.Object({
   in_backup: Type.Boolean(),
 });
 
-/** A database, or an instance with volumes or disks. One backup has all of an instance's. */
+/** A database, a named volume, or an instance with volumes or disks. One backup has all of an instance's. */
 const CoveredData = Type.Object({
-  kind: Type.Enum(["database", "instance"]),
+  kind: Type.Enum(["database", "volume", "instance"]),
   name: Type.String(),
   uuid: Type.String(),
   /** The instance's scaling group. */

@@ -13,7 +13,7 @@ export interface CoverageRow {
 export function rowsOf(data: readonly CoveredData[]): CoverageRow[] {
   return data.flatMap((owner): CoverageRow[] => {
     const { name, newest } = owner;
-    if (owner.kind === "database") return [{ kind: "database", name, owner, newest }];
+    if (owner.kind !== "instance") return [{ kind: owner.kind, name, owner, newest }];
     return owner.disks.map((disk) => ({
       kind: disk.kind,
       name: `${name}:${disk.name}`,

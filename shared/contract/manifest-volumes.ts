@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { byMountPath } from "#shared/model/container-mounts.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { MOUNTS_MAX, SCRATCH, Subpath, VolumeName } from "#shared/model/volume-mounts.ts";
 import { INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
 
@@ -27,6 +28,20 @@ export const VolumeSpec = Type.Partial(
   closed,
 );
 export type VolumeSpec = Static<typeof VolumeSpec>;
+
+export const NamedVolumeSpec = Type.Object(
+  {
+    ...VolumeSpec.properties,
+    backup_interval_h: Type.Optional(
+      Type.Integer({
+        ...BackupInterval,
+        description: "Hours between scheduled backups; 0 if it needs none. Default: 24.",
+      }),
+    ),
+  },
+  closed,
+);
+export type NamedVolumeSpec = Static<typeof NamedVolumeSpec>;
 
 const NamedMountSpec = Type.Object(
   { volume: VolumeName, read_only: Type.Optional(Type.Boolean()), subpath: Type.Optional(Subpath) },

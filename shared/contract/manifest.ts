@@ -22,7 +22,7 @@ import { DEFAULT_ENGINE, EngineKind } from "#shared/model/engine-kinds.ts";
 import { Locale } from "#shared/model/locales.ts";
 import { Extensions, MajorVersion } from "#shared/model/storage-fields.ts";
 import { VOLUME_NAME_RULE, VolumeName } from "#shared/model/volume-mounts.ts";
-import { Size, VolumeSpec } from "./manifest-volumes.ts";
+import { Size, NamedVolumeSpec } from "./manifest-volumes.ts";
 
 // The file of `muster apply` and `muster export`: docs/reference/MANIFEST.md.
 
@@ -194,7 +194,9 @@ export const Manifest = fields({
   sharding: about(ShardingSpec, "Turns on vshard for the databases that have a role in it. Since 0.6.0."),
   volumes: byName(
     VolumeName,
-    Type.Union([VolumeSpec, Type.Null()], { description: "a map with size, grow and replicas" }),
+    Type.Union([NamedVolumeSpec, Type.Null()], {
+      description: "a map with size, grow, replicas and backup_interval_h",
+    }),
     VOLUME_NAME_RULE,
     limits.VOLUMES_MAX,
   ),

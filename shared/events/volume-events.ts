@@ -16,7 +16,12 @@ const volumes: Describer<Volume> = {
     const replica = after.replica && `its replica on ${nameOf(state, after.replica.host)}`;
     const isNew = after.replica?.host !== before.replica?.host;
     return [
-      changedFields(subject, before, after, { size: "size", grows: "grow", replicas: "replicas" }),
+      changedFields(subject, before, after, {
+        size: "size",
+        grows: "grow",
+        replicas: "replicas",
+        backupIntervalH: "backup_interval_h",
+      }),
       replica &&
         (isNew || was !== is) &&
         `${subject}: ${replica} ${isNew ? "is being built" : is ? "is in sync" : "is behind"}`,

@@ -4,6 +4,7 @@ import { whyNoBackups, type InstanceBackup } from "#shared/model/instance-backup
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
+import type { Volume } from "#shared/registry/records/volume.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
@@ -19,7 +20,7 @@ import {
   unreachableFailure,
   type InstancePlan,
 } from "./job-steps.ts";
-import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { backupIntervalOf, backupIntervalOfVolume } from "#shared/registry/queries/backup-intervals.ts";
 import { ownerOfBackup } from "#shared/registry/queries/backup-ids.ts";
 
 // Plans snapshots and restores of instances, and decides when a scheduled backup is due.
@@ -92,8 +93,26 @@ export function isBackupDue(
   nowMs: number,
 ): boolean {
   const { uuid, made, deleting, source, migration, awaitsBackup } = instance;
-  const hours = backupIntervalOf(instance);
-  if (!hours || nowMs < (newestMs ?? -Infinity) + hours * HOUR_MS) return false;
   if (!made || deleting || awaitsBackup || source !== null || migration !== undefined) return false;
-  return !liveJobs(state).some(({ locks }) => locks.some(({ object }) => object === lockOf(uuid).object));
+  return hasElapsed(backupIntervalOf(instance), newestMs, nowMs) && !hasJob(state, uuid);
+}
+
+/** Like `isBackupDue`, for a volume. */
+export function isVolumeBackupDue(
+  state: State,
+  volume: Volume,
+  newestMs: number | null,
+  nowMs: number,
+): boolean {
+  const { id, made, awaitsBackup, next } = volume;
+  if (!made || awaitsBackup || next !== null) return false;
+  return hasElapsed(backupIntervalOfVolume(volume), newestMs, nowMs) && !hasJob(state, id);
+}
+
+function hasElapsed(hours: number | undefined, newestMs: number | null, nowMs: number): boolean {
+  return hours !== undefined && hours > 0 && nowMs >= (newestMs ?? -Infinity) + hours * HOUR_MS;
+}
+
+function hasJob(state: State, uuid: string): boolean {
+  return liveJobs(state).some(({ locks }) => locks.some(({ object }) => object === lockOf(uuid).object));
 }

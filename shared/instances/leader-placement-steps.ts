@@ -6,6 +6,7 @@ import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { InstanceNic, type Instance } from "#shared/registry/records/instance.ts";
+import type { Volume } from "#shared/registry/records/volume.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
 import { ReleaseOwner } from "#shared/model/one-off-instances.ts";
 import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
@@ -25,6 +26,7 @@ import {
   type InstancePlan,
 } from "./job-steps.ts";
 import { createInstance, importInstance, recreateDisks, type NewInstance } from "./operation-plans.ts";
+import { restoreVolume, VolumeSource } from "./volumes/backup-plans.ts";
 import { moveVolume } from "./volumes/move-plans.ts";
 
 // Instance orders that need a host. The leader chooses it when the order is due, so that capacity is never allocated
@@ -134,12 +136,16 @@ const KINDS = {
   }),
   move_volume: kind({
     body: Type.Object({ volume: Uuid, where: PlacementRequest }),
-    plan: (view, { volume: id }, constraints) => {
-      const volume = view.registry.volumes.get(id);
-      if (volume === undefined) return failedPlan({ kind: "not_found", facts: { what: `the volume ${id}` } });
-      const isThere = constraints.among?.has(volume.host) === true;
-      return isThere ? instancePlan(id, null, []) : moveVolume(view, volume, constraints);
-    },
+    plan: (view, { volume: id }, constraints) =>
+      withVolume(view, id, (volume) => {
+        const isThere = constraints.among?.has(volume.host) === true;
+        return isThere ? instancePlan(id, null, []) : moveVolume(view, volume, constraints);
+      }),
+  }),
+  restore_volume: kind({
+    body: Type.Object({ volume: Uuid, where: PlacementRequest, backup: Type.Optional(VolumeSource) }),
+    plan: (view, { volume: id, backup }) =>
+      withVolume(view, id, (volume) => restoreVolume(view, volume, backup)),
   }),
   replace_disks: kind({
     body: Type.Object({ instance: Uuid, where: PlacementRequest, mode: Type.Enum([...REPLACE_DISKS_MODES]) }),
@@ -222,5 +228,16 @@ function withInstance(
   const known = registry.instances.get(uuid);
   return known === undefined
     ? failedPlan({ kind: "instance_not_found", facts: { instance: uuid } })
+    : plan(known);
+}
+
+function withVolume(
+  { registry }: ClusterView,
+  id: string,
+  plan: (volume: Volume) => InstancePlan,
+): InstancePlan {
+  const known = registry.volumes.get(id);
+  return known === undefined
+    ? failedPlan({ kind: "not_found", facts: { what: `the volume ${id}` } })
     : plan(known);
 }

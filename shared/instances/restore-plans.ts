@@ -3,6 +3,7 @@ import { whyNoBackups } from "#shared/model/instance-backups.ts";
 import type { InstanceExport } from "#shared/model/instance-reports.ts";
 import { hasLostDisks, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
 import { authenticationOf } from "#shared/registry/queries/usable-backups.ts";
+import { ownVolumesOf, volumesIn } from "#shared/registry/queries/volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { onItsHost, RESTORE_TASK, type Located } from "./backup-plans.ts";
@@ -13,6 +14,7 @@ import {
   DISK_TASK_TIMEOUT_MS,
   hostOf,
   hostTaskStep,
+  instancePlan,
   isHostResponsive,
   refusedPlan,
   settleStep,
@@ -26,6 +28,7 @@ import {
   whyDisksDiffer,
   type SavedDisks,
 } from "./saved-disks.ts";
+import { awaitedVolumesOn, ensureLiveOwner } from "./volumes/backup-plans.ts";
 
 /** Plans replacing an instance's disks with a backup's. It restarts once the backup has been fetched and verified. */
 export function restoreInstance(view: ClusterView, instance: Instance, backup: Located): InstancePlan {
@@ -86,7 +89,12 @@ function restoreOnNewHost(
   const { uuid, awaitsBackup: desired = instance.wanted } = instance;
   const others = view.registry.members.keys().filter((peer) => peer !== unresponsive?.peer);
   const elsewhere = unresponsive === null ? {} : { among: new Set(others) };
-  const rebuild = recreateDisks(view, { ...instance, wanted: "down" }, elsewhere);
+  // An instance changes its host only together with its named volumes.
+  const [named] = volumesIn(view.registry, instance.mounts);
+  const rebuild =
+    named === undefined
+      ? recreateDisks(view, { ...instance, wanted: "down" }, elsewhere)
+      : ensureLiveOwner(view, named, ownVolumesOf(view.registry, uuid));
   const { host } = rebuild;
   if (host === null) return rebuild;
   const stop = (awaits: boolean, offline = false): StepSpec =>
@@ -101,7 +109,9 @@ function restoreOnNewHost(
     ...rebuild.steps,
     fetchOn(host),
     desired === "up" ? commands({ type: "instance.start", uuid }) : stop(false, desired === "offline"),
-    settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
+    ...(awaitedVolumesOn(view, instance, host).length > 0
+      ? []
+      : [settleStep(uuid, host, DISK_TASK_TIMEOUT_MS)]),
   ];
-  return { ...rebuild, steps };
+  return instancePlan(uuid, host, steps, rebuild.log);
 }

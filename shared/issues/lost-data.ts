@@ -5,6 +5,7 @@ import { appliedConfiguration } from "#shared/registry/queries/database-config.t
 import { hasLostDisks } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
+import { isVolumeLost, namedVolumes, type NamedVolume } from "#shared/registry/queries/volumes.ts";
 import type { HostIssueKind } from "#shared/model/host-issues.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
@@ -20,6 +21,7 @@ type View = Pick<IssueContext, "registry" | "membership" | "consensus">;
 export function lostDataIssues(context: IssueContext): DetectedIssue[] {
   return [
     ...lostDatabases(context).map((set) => describeLostDatabase(context, set)),
+    ...lostVolumes(context).map(describeLostVolume),
     ...lostImageFiles(context),
     ...lostSecrets(context),
   ];
@@ -50,6 +52,25 @@ export function lostDatabases(context: View): ReplicaSet[] {
 export function lostInstances(context: View): Instance[] {
   if (!hasCurrentFacts(context, [])) return [];
   return [...context.registry.instances.values()].filter((one) => hasLostDisks(context.registry, one));
+}
+
+export function lostVolumes(context: View): NamedVolume[] {
+  if (!hasCurrentFacts(context, [])) return [];
+  return namedVolumes(context.registry).filter((one) => isVolumeLost(context.registry, one));
+}
+
+function describeLostVolume({ name }: NamedVolume): DetectedIssue {
+  return {
+    kind: "volume_lost",
+    subject: name,
+    hosts: [],
+    since: null,
+    summary: `Volume ${name} has lost all its copies`,
+    meaning: `The volume's users cannot start until it is restored. ${RESTORE_ALL}`,
+    remedy:
+      "If it has no backup, add `--empty` to go on WITHOUT its files. Otherwise restore the newest one:",
+    command: `muster volumes restore ${name} --force`,
+  };
 }
 
 function describeLostDatabase(context: IssueContext, set: ReplicaSet): DetectedIssue {

@@ -2,11 +2,12 @@ import { nodeLocationsOf } from "#shared/databases/ha/set-replicas.ts";
 import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { backupIntervalOf, backupIntervalOfVolume } from "#shared/registry/queries/backup-intervals.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
 import { diskOwnerOf, instancesByName } from "#shared/registry/queries/instances.ts";
 import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
+import { namedVolumes, type NamedVolume } from "#shared/registry/queries/volumes.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -31,6 +32,11 @@ export interface StoredDisks extends Stored {
   readonly group: ScalingGroup | undefined;
   /** See `backupIntervalOf`. */
   readonly intervalH: number | undefined;
+}
+
+export interface StoredVolume extends Stored {
+  readonly volume: NamedVolume;
+  readonly intervalH: number;
 }
 
 /** Returns the hours between a database's backups, or null. The first of `hosts` that has reported gives the default. */
@@ -63,5 +69,14 @@ export function storedDisks(registry: Readonly<RegistryState>): StoredDisks[] {
     const hosts = [diskOwnerOf(instance), replica?.host ?? null].filter((peer) => peer !== null);
     const group = registry.scalingGroups.get(groupNodeOf(registry, uuid)?.cluster ?? "");
     return [{ name, uuid, hosts, instance, group, intervalH: backupIntervalOf(instance) }];
+  });
+}
+
+/** Lists the named volumes. The owner is the first of the hosts. */
+export function storedVolumes(registry: Readonly<RegistryState>): StoredVolume[] {
+  return namedVolumes(registry).map((volume) => {
+    const { name, id: uuid, host, replica } = volume;
+    const hosts = replica === undefined ? [host] : [host, replica.host];
+    return { name, uuid, hosts, volume, intervalH: backupIntervalOfVolume(volume) };
   });
 }

@@ -1,13 +1,14 @@
 import { isBackupLate } from "#shared/databases/backup-policy.ts";
 import { cliNameOrId, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { lostInstances } from "./lost-data.ts";
+import { lostInstances, lostVolumes } from "./lost-data.ts";
 import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
-import { storedDatabases, storedDisks, type StoredDisks } from "./stored-data.ts";
+import { storedDatabases, storedDisks, storedVolumes, type StoredDisks } from "./stored-data.ts";
 
 // Reports the volumes and disks that the loss of their host would destroy, with one issue for each cause.
-// databases.ts reports a database without a recent backup, and volumes.ts the named volumes.
+// databases.ts reports a database without a recent backup.
 
 const HOUR_MS = 3_600_000;
 
@@ -16,20 +17,20 @@ type Gap = "unscheduled" | "overdue" | "on_host";
 const TEXTS: Readonly<Record<Gap, Pick<DetectedIssue, "kind" | "summary" | "meaning" | "remedy">>> = {
   unscheduled: {
     kind: "disks_not_backed_up",
-    summary: "No backups are scheduled for the volumes or disks of",
+    summary: "No backups are scheduled for",
     meaning: "Their data is gone if their host is lost, or if it is deleted by mistake.",
     remedy:
       "Set `backup_interval_h` in the manifest: 24 for daily backups, or 0 if the data needs none. To see all data and its backups:",
   },
   overdue: {
     kind: "disks_backup_overdue",
-    summary: "There is no recent backup of the volumes or disks of",
+    summary: "There is no recent backup of",
     meaning: "A restore would lose more than two backup intervals of writes.",
-    remedy: "Back up now with `muster instances snapshot NAME`. To see all data and its backups:",
+    remedy: "Back up now with `SNAPSHOT`. To see all data and its backups:",
   },
   on_host: {
     kind: "disks_backed_up_on_host",
-    summary: "No backup leaves the host for the volumes or disks of",
+    summary: "No backup leaves the host for",
     meaning: "If a host is lost, so are its data and the backups of that data.",
     remedy:
       "Store backups in a bucket or on a network share; see docs/guides/BACKUPS.md. If the data needs none, set `backup_interval_h: 0`. To see all data and its backups:",
@@ -38,26 +39,34 @@ const TEXTS: Readonly<Record<Gap, Pick<DetectedIssue, "kind" | "summary" | "mean
 
 export function uncoveredDataIssues(context: IssueContext): DetectedIssue[] {
   const { registry } = context;
-  const lost = new Set(lostInstances(context));
+  const lost = new Set([...lostInstances(context), ...lostVolumes(context)]);
   const gapOf = gapFinder(context);
-  const gaps = Map.groupBy(storedDisks(registry), (one) => (lost.has(one.instance) ? null : gapOf(one)));
-  return [...gaps].flatMap(([gap, all]): DetectedIssue[] => {
-    if (gap === null) return [];
-    const text = TEXTS[gap];
-    const owners = ownersOf(all);
-    const [only] = all.length === 1 ? all : [];
-    return [
-      {
-        ...text,
-        subject: "",
-        hosts: [],
-        since: null,
-        summary: `${text.summary} ${formatNameList(owners)}`,
-        remedy: only ? text.remedy.replace("NAME", cliNameOrId(only.name, only.uuid)) : text.remedy,
-        command: "muster backup list",
-      },
-    ];
-  });
+  const ofDisks = Map.groupBy(storedDisks(registry), ({ instance, intervalH }) =>
+    lost.has(instance) ? null : gapOf(instance, intervalH),
+  );
+  const ofVolumes = Map.groupBy(storedVolumes(registry), ({ volume, uuid, intervalH }) =>
+    lost.has(volume) ? null : gapOf({ ...volume, uuid, changedAt: volume.createdAt }, intervalH),
+  );
+  return [
+    ...[...ofDisks].flatMap(([gap, all]) => {
+      const [only] = all.length === 1 ? all : [];
+      const snapshot = `muster instances snapshot ${only ? cliNameOrId(only.name, only.uuid) : "NAME"}`;
+      return describeGap(gap, "", `the volumes or disks of ${formatNameList(ownersOf(all))}`, snapshot);
+    }),
+    ...[...ofVolumes].flatMap(([gap, all]) => {
+      const names = formatNameList(all.map(({ name }) => name));
+      return all.length === 1
+        ? describeGap(gap, "volumes", `the volume ${names}`, `muster volumes snapshot ${names}`)
+        : describeGap(gap, "volumes", `the volumes ${names}`, "muster volumes snapshot NAME");
+    }),
+  ];
+}
+
+function describeGap(gap: Gap | null, subject: string, what: string, snapshot: string): DetectedIssue[] {
+  if (gap === null) return [];
+  const text = TEXTS[gap];
+  const [summary, remedy] = [`${text.summary} ${what}`, text.remedy.replace("SNAPSHOT", snapshot)];
+  return [{ ...text, subject, hosts: [], since: null, summary, remedy, command: "muster backup list" }];
 }
 
 /** Names the data that needs backups, and whose hosts all keep those to themselves. */
@@ -67,22 +76,29 @@ export function dataBackedUpOnHosts(context: IssueContext): string[] {
   const databases = storedDatabases(context.registry).filter(
     ({ set, hosts }) => set.backupIntervalH !== 0 && staysOnHosts(hosts),
   );
-  const disks = storedDisks(context.registry).filter(
-    ({ intervalH = 0, hosts }) => intervalH > 0 && staysOnHosts(hosts.slice(0, 1)),
-  );
-  return [...databases.map(({ name }) => `database ${name}`), ...ownersOf(disks)];
+  const staysOnOwner = ({ intervalH = 0, hosts }: Pick<StoredDisks, "intervalH" | "hosts">) =>
+    intervalH > 0 && staysOnHosts(hosts.slice(0, 1));
+  return [
+    ...databases.map(({ name }) => `database ${name}`),
+    ...storedVolumes(context.registry).flatMap((one) => (staysOnOwner(one) ? `volume ${one.name}` : [])),
+    ...ownersOf(storedDisks(context.registry).filter(staysOnOwner)),
+  ];
 }
 
-function gapFinder(context: IssueContext): (disks: StoredDisks) => Gap | null {
+type Subject = Pick<Instance, "uuid" | "host" | "made" | "createdAt" | "changedAt">;
+
+function gapFinder(context: IssueContext): (subject: Subject, intervalH: number | undefined) => Gap | null {
   const { registry, membership, now } = context;
   const reports = new Map(
     registry.members.keys().flatMap((peer) => {
       const view = membership.view(peer);
-      const all = isAliveOrSuspect(view) ? (view.report?.instances?.instances ?? []) : [];
-      return all.map((report) => [`${peer}/${report.uuid}`, report] as const);
+      const { instances = [], containerVolumes } = (isAliveOrSuspect(view) && view.report?.instances) || {};
+      return [...instances, ...(containerVolumes?.reports ?? [])].map(
+        (report) => [`${peer}/${"uuid" in report ? report.uuid : report.id}`, report] as const,
+      );
     }),
   );
-  return ({ instance: { uuid, host, made, createdAt, changedAt }, intervalH }) => {
+  return ({ uuid, host, made, createdAt, changedAt }, intervalH) => {
     if (!made || intervalH === 0) return null;
     if (intervalH === undefined) return "unscheduled";
     if (host === null) return null;

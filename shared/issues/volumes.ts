@@ -38,11 +38,11 @@ function strandedIssues(context: IssueContext, set: VolumeSet): DetectedIssue[] 
   if (!(isRemoved || isSilent(context, set.host)) || !hasCurrentFacts(context, [])) return [];
   const [holder, named] = [lastCopyHostOf(registry, set), set.volumes.find(({ name }) => name !== undefined)];
   const first = named ?? set.volumes[0];
-  // The issue of an instance says all about its own volumes that have no second copy.
-  if (first === undefined || (holder === null && named === undefined)) return [];
+  // Lost data has issues of its own, and that of an instance says all about its own volumes without a second copy.
+  if (first === undefined || (holder === null && (isRemoved || named === undefined))) return [];
   const isHolderUp = holder !== null && !isSilent(context, holder);
   const [label, owner] = [labelOf(registry, first), nameOf(registry, set.host)];
-  const refusal = isRemoved && holder === null ? "no other host has a copy" : whyNoTakeover(registry, set);
+  const refusal = whyNoTakeover(registry, set);
   if (refusal === null && isHolderUp) return [];
   const why = refusal ?? "its replica's host is down too";
   const issue = {
@@ -57,19 +57,14 @@ function strandedIssues(context: IssueContext, set: VolumeSet): DetectedIssue[] 
   const move = `muster volumes move ${shellQuote(label)}${isCurrent ? "" : " --force"}`;
   const cost = isCurrent ? "which has all writes" : "which LOSES the writes that it lacks";
   const mayMove = holder !== null && hasCurrentFacts(context, [holder]);
-  if (!isRemoved) {
+  if (!isRemoved || holder === null) {
     const unless = mayMove ? `If the host is permanently lost, \`${move}\` uses the replica, ${cost}. ` : "";
     const remedy = `${unless}${mayMove ? "Otherwise bring" : "Bring"} host ${owner} back online:`;
     return [{ ...issue, remedy, command: START_AGENT, on: owner }];
   }
   if (mayMove) return [{ ...issue, remedy: `Use the replica, ${cost}:`, command: move }];
-  if (holder !== null) {
-    const on = nameOf(registry, holder);
-    return [{ ...issue, remedy: `Bring the replica's host ${on} back online:`, command: START_AGENT, on }];
-  }
-  const remedy =
-    "Remove its users, and delete the volume. The manifest then creates it EMPTY, and `muster volumes import` can fill it:";
-  return [{ ...issue, remedy, command: `muster volumes delete ${shellQuote(label)} --force` }];
+  const on = nameOf(registry, holder);
+  return [{ ...issue, remedy: `Bring the replica's host ${on} back online:`, command: START_AGENT, on }];
 }
 
 function reportedIssues(context: IssueContext, set: VolumeSet, volume: Volume): DetectedIssue[] {
@@ -113,20 +108,23 @@ function reportedIssues(context: IssueContext, set: VolumeSet, volume: Volume): 
   ];
 }
 
-/** This is advice, because no setting gives a named volume backups. */
-function backupIssues({ registry }: IssueContext): DetectedIssue[] {
-  const names = namedVolumes(registry).map(({ name }) => name);
-  if (names[0] === undefined) return [];
-  return [
-    {
-      kind: "volumes_not_backed_up",
-      subject: "",
-      hosts: [],
-      since: null,
-      summary: `Named volumes have no backups: ${formatNameList(names)}`,
-      meaning: "A replica does not bring back deleted files, and is lost with the cluster's hosts.",
-      remedy: "Export each volume regularly, and keep the files elsewhere:",
-      command: `muster volumes export ${names[0]} ${names[0]}.tar`,
-    },
-  ];
+/** The volumes share one issue, since a store fails for all of them. */
+function backupIssues(context: IssueContext): DetectedIssue[] {
+  const failures = namedVolumes(context.registry).flatMap((volume) => {
+    const error = reportOfVolume(context, volume)?.backupError;
+    return error === undefined
+      ? []
+      : { name: volume.name, host: nameOf(context.registry, volume.host), error };
+  });
+  const names = formatNameList(failures.map(({ name }) => name));
+  return failures.slice(0, 1).map(({ host, error }) => ({
+    kind: "volume_backup_failed",
+    subject: "",
+    hosts: [...new Set(failures.map((one) => one.host))],
+    since: null,
+    summary: `The scheduled backup of the ${failures.length === 1 ? "volume" : "volumes"} ${names} failed; on ${host}: ${error}`,
+    meaning: "The latest files are not backed up. The backup is tried again every 15 minutes.",
+    remedy: "Fix the cause. To see the backups that exist:",
+    command: "muster volumes backups",
+  }));
 }

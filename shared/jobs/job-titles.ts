@@ -81,6 +81,9 @@ const TITLES: Readonly<Record<string, string | ((params: Params) => string)>> = 
   VOLUME_CREATE: "Create volume %",
   VOLUME_GROW: "Grow volume %",
   VOLUME_MOVE: "Move volume %",
+  VOLUME_SNAPSHOT: "Back up volume %",
+  VOLUME_RESTORE: "Restore volume %",
+  VOLUME_BACKUP_DELETE: "Delete a backup of volume %",
   VOLUME_DELETE: "Delete volume %",
 
   OP_NODE_ADD: "Add host %",

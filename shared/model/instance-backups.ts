@@ -38,6 +38,8 @@ export const InstanceBackup = Type.Object({
   group: Type.Optional(Type.String({ maxLength: 128 })),
   /** Absent for a VM. */
   kind: Type.Optional(InstanceKind),
+  /** Set for the backup of a named volume. `instance` and `name` are then the volume's, and it has one disk and no spec. */
+  isVolume: Type.Optional(Type.Literal(true)),
   guest: GuestState,
   /** The size of each disk in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 0 }), { maxItems: 64 }),

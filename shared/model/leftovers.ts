@@ -6,14 +6,14 @@ import { formatBytes } from "#shared/lib/human-readable-format.ts";
 
 export const DELETE_LEFTOVER_TASK = "leftovers.delete";
 
-/** A replica's directory `NAME.former`, an instance's export, or the backups of a deleted database or instance. */
-export const LeftoverKind = Type.Enum(["former", "export", "database", "instance"]);
+/** A replica's directory `NAME.former`, an instance's export, or the backups of a deleted database, instance or volume. */
+export const LeftoverKind = Type.Enum(["former", "export", "database", "instance", "volume"]);
 export type LeftoverKind = Static<typeof LeftoverKind>;
 
 /** Selects a leftover on a host. */
 export const LeftoverKey = Type.Object({
   kind: LeftoverKind,
-  /** The directory's name, or the UUID of the deleted database or instance. */
+  /** The directory's name, or the UUID of what was deleted. */
   name: Type.String({ minLength: 1, maxLength: 4096 }),
   /** When the directory was last written, or the newest backup taken. A later leftover may get the same name. */
   at: Type.Integer(),
@@ -29,7 +29,7 @@ export type LeftoverDirectory = Readonly<Static<typeof LeftoverDirectory>>;
 export const Leftover = Type.Object({
   id: Type.String(),
   kind: LeftoverKind,
-  /** The name of the database or instance that the data is from. */
+  /** The name of the database, instance or volume that the data is from. */
   of: Type.String(),
   at_ms: Type.Integer(),
   bytes: Type.Integer(),
@@ -45,6 +45,7 @@ const NOUNS: Readonly<Record<LeftoverKind, readonly [string, string]>> = {
   export: ["export", "exports"],
   database: ["deleted database", "deleted databases"],
   instance: ["deleted instance", "deleted instances"],
+  volume: ["deleted volume", "deleted volumes"],
 };
 
 /** Describes leftovers of one kind like `1.2 GiB in 3 exports`. */

@@ -30,7 +30,11 @@ import type { IsOverridden } from "./setting-losses.ts";
 import { taskRemovalLosses } from "./task-removal-losses.ts";
 import { expandJob, type PlanningContext } from "./job-planner.ts";
 import type { Steps } from "#shared/lib/time-slicing.ts";
-import { volumeDepartureLosses, volumeLosses } from "#shared/instances/volumes/volume-losses.ts";
+import {
+  volumeDepartureLosses,
+  volumeLosses,
+  volumeTaskLosses,
+} from "#shared/instances/volumes/volume-losses.ts";
 
 // Forecasts a request's data loss by dry-running the real plan and reducers, and comparing the state before and after.
 // So all API dialects agree, whichever commands they use.
@@ -105,6 +109,7 @@ export function* forecastJob(
     ...simulated.losses,
     ...taskLosses(facts, onHosts),
     ...onHosts.flatMap((step) => instanceTaskLosses(clusterView, step)),
+    ...onHosts.flatMap((step) => volumeTaskLosses(clusterView.registry, step)),
   ];
   if (all.length === 0)
     return { losses: [], refusal: failure?.error ?? simulated.refusal, planned, warnings };

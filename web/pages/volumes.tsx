@@ -13,6 +13,7 @@ const TONES: Readonly<Record<VolumeSummary["state"], Tone>> = {
   resyncing: "busy",
   one_copy: "warn",
   host_down: "bad",
+  lost: "bad",
 };
 
 export function Volumes() {

@@ -60,6 +60,8 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["DELETE /muster/v1/volumes/:volume", "guarded"],
   ["POST /muster/v1/volumes/:volume/move", "requested"],
   ["POST /muster/v1/volumes/:volume/import", "requested"],
+  ["POST /muster/v1/volumes/:volume/restore", "requested"],
+  ["DELETE /muster/v1/volume-backups/:backup", "requested"],
   ["DELETE /muster/v1/tasks/:task", "requested"],
   ["POST /muster/v1/runs/:run/stop", "requested"],
 

@@ -6,8 +6,13 @@ import { lockOf as databaseLockOf } from "#shared/databases/plans/backup-restore
 import { AppError } from "#shared/errors/app-error.ts";
 import { lockOf as instanceLockOf } from "#shared/instances/job-steps.ts";
 import { restoreInstance } from "#shared/instances/restore-plans.ts";
-import { lostDatabases, lostInstances } from "#shared/issues/lost-data.ts";
-import { backupIntervalOfSet, storedDatabases, storedDisks } from "#shared/issues/stored-data.ts";
+import { lostDatabases, lostInstances, lostVolumes } from "#shared/issues/lost-data.ts";
+import {
+  backupIntervalOfSet,
+  storedDatabases,
+  storedDisks,
+  storedVolumes,
+} from "#shared/issues/stored-data.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { jobSpecOf } from "#shared/jobs/operation-plan.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -28,6 +33,8 @@ import { requireInstance } from "./instances.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import type { NativeDeps } from "./native-deps.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { volumeRestore } from "./volume-backups.ts";
+import type { NamedVolume } from "#shared/registry/queries/volumes.ts";
 import { databaseOf } from "#shared/registry/queries/databases.ts";
 import { restorableSpans } from "#shared/databases/restore-moments.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
@@ -41,7 +48,10 @@ export const backupCoverageRoutes = defineRoutes("Cluster", (route, deps) => {
     .handle(() => coverageOf(deps));
 
   route("POST /lost-data/:uuid/restore", WRITE)
-    .describe("restoreLostData", "Restore a database or an instance, only if its data is lost")
+    .describe(
+      "restoreLostData",
+      "Restore a database, a named volume or an instance, only if its data is lost",
+    )
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { uuid } = request.params;
@@ -62,18 +72,22 @@ async function restoreSpecOf(
   source: { readonly backup: string; readonly authenticated?: boolean },
 ): Promise<JobSpec> {
   const { queries } = deps;
-  if (!queries.registry.instances.has(uuid))
+  const volume = queries.registry.volumes.get(uuid);
+  if (volume === undefined && !queries.registry.instances.has(uuid))
     return databaseRestoreSpec(queries, deps.imageFiles, uuid, { ...source, at: "latest" });
   const backup = await pickStoredBackup(queries, deps.instanceBackups, source.backup);
   requireStillAuthenticated(backup, source.authenticated);
+  if (volume !== undefined) return jobSpecOf([volumeRestore(volume as NamedVolume, backup)]);
   const instance = requireInstance(queries, uuid);
   const params = { instance_name: instance.name, backup: backup.id };
   return jobSpecOf([{ name: "INSTANCE_RESTORE", params, ...restoreInstance(queries, instance, backup) }]);
 }
 
 function requireLost(queries: Queries, uuid: string): void {
-  const found = queries.registry.instances.get(uuid) ?? databaseOf(queries.registry, uuid);
-  if (found === undefined) throw new AppError("not_found", { what: `the database or instance ${uuid}` });
+  const { registry } = queries;
+  const found = registry.instances.get(uuid) ?? registry.volumes.get(uuid) ?? databaseOf(registry, uuid);
+  if (found?.name === undefined)
+    throw new AppError("not_found", { what: `the database, volume or instance ${uuid}` });
   const what = `restore ${found.name}`;
   const job = restoreJobsOf(queries)(uuid);
   if (job !== null) throw new AppError("change_refused", { what, reason: `job ${job} is restoring it` });
@@ -83,10 +97,13 @@ function requireLost(queries: Queries, uuid: string): void {
 
 function lostUuidsOf(queries: Queries): ReadonlySet<string> {
   const view = { registry: queries.registry, membership: queries.membership, consensus: queries.status() };
-  return new Set([...lostDatabases(view), ...lostInstances(view)].map(({ uuid }) => uuid));
+  return new Set([
+    ...[...lostDatabases(view), ...lostInstances(view)].map(({ uuid }) => uuid),
+    ...lostVolumes(view).map(({ id }) => id),
+  ]);
 }
 
-/** Returns a function that finds the unfinished restore of a database or an instance. */
+/** Returns a function that finds the unfinished restore of a database, a volume or an instance. */
 function restoreJobsOf({ registry }: Queries): (uuid: string) => number | null {
   const restores = liveJobs(registry).filter(({ ops }) => ops.some(({ name }) => name.includes("RESTORE")));
   const byLock = new Map(
@@ -151,6 +168,14 @@ async function coverageOf({ queries, instanceBackups, clock }: NativeDeps): Prom
       interval_h: backupIntervalOfSet(queries, set, [...hosts, queries.agent.peer]),
     };
   });
+  const volumes = storedVolumes(registry).map((stored): CoveredData => ({
+    kind: "volume",
+    ...common(stored, backupToRestore(registry, byInstance.get(stored.uuid) ?? [])),
+    group: null,
+    disks: [],
+    needs_backup: stored.intervalH !== 0,
+    interval_h: stored.intervalH || null,
+  }));
   const instances = storedDisks(registry).map((stored): CoveredData => {
     const { instance, group, uuid, intervalH } = stored;
     const choice = backupToRestore(registry, byInstance.get(uuid) ?? []);
@@ -164,7 +189,7 @@ async function coverageOf({ queries, instanceBackups, clock }: NativeDeps): Prom
     };
   });
   const unreached = new Set([...ofDatabases.unreached, ...ofInstances.unreached]);
-  return { data: [...databases, ...instances], not_reached: [...unreached] };
+  return { data: [...databases, ...volumes, ...instances], not_reached: [...unreached] };
 }
 
 function disksOf({ disks }: Instance, backup: Found<InstanceBackup> | undefined): CoveredData["disks"] {

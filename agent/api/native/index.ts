@@ -48,6 +48,7 @@ import { tokenRoutes } from "./join-tokens.ts";
 import { usageRoutes } from "./instance-usage.ts";
 import { userRoutes } from "./users.ts";
 import { volumeRoutes } from "./volumes.ts";
+import { volumeBackupRoutes } from "./volume-backups.ts";
 import { volumeTransferRoutes } from "./volume-transfers.ts";
 import { secretRoutes } from "./secrets.ts";
 import { siteCertificateRoutes } from "./site-certificates.ts";
@@ -123,6 +124,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(scalingGroupRoutes, options);
   await app.register(taskRoutes, options);
   await app.register(volumeRoutes, options);
+  await app.register(volumeBackupRoutes, options);
   await app.register(volumeTransferRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);

@@ -38,18 +38,20 @@ export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
       const { registry } = queries;
       const { backups, unreached } = await listAllBackups(queries, instanceBackups);
       return {
-        backups: backups.map(({ instance, name, bytes, guest, job, version, peer, ...backup }) => ({
-          id: backup.id,
-          instance: registry.instances.get(instance)?.name ?? name,
-          instance_uuid: instance,
-          kind: job === null ? ("scheduled" as const) : ("snapshot" as const),
-          at_ms: backup.at,
-          bytes,
-          guest,
-          encrypted: version === ENCRYPTED_VERSION,
-          found_at: nameOf(registry, peer),
-          ...standingOf(registry, backup),
-        })),
+        backups: backups
+          .filter(({ isVolume }) => !isVolume)
+          .map(({ instance, name, bytes, guest, job, version, peer, ...backup }) => ({
+            id: backup.id,
+            instance: registry.instances.get(instance)?.name ?? name,
+            instance_uuid: instance,
+            kind: job === null ? ("scheduled" as const) : ("snapshot" as const),
+            at_ms: backup.at,
+            bytes,
+            guest,
+            encrypted: version === ENCRYPTED_VERSION,
+            found_at: nameOf(registry, peer),
+            ...standingOf(registry, backup),
+          })),
         not_reached: unreached,
       };
     });

@@ -169,7 +169,7 @@ export function requireInstanceName(name: string): string {
  * Finds a backup by id, or this cluster's newest one of a named, possibly deleted, VM. A deleted VM's whole name takes
  * precedence over another VM's short name. Rejects with `not_found`.
  */
-export function requireInstanceBackup(
+export async function requireInstanceBackup(
   {
     queries,
     instanceBackups,
@@ -178,12 +178,18 @@ export function requireInstanceBackup(
 ): Promise<Chosen<InstanceBackup>> {
   const { registry } = queries;
   const [named, resolved] = [instanceNamed(registry, text), resolveInstance(registry, text)];
-  const isOfCluster = (one: Found<InstanceBackup>) => incarnationTagOf(registry, one) !== null;
-  return chooseFromAllHosts(queries, instanceBackups, text, [
+  const isOfCluster = (one: Found<InstanceBackup>) =>
+    !one.isVolume && incarnationTagOf(registry, one) !== null;
+  const backup = await chooseFromAllHosts(queries, instanceBackups, text, [
     (one) => isOfCluster(one) && one.instance === named?.uuid,
     (one) => isOfCluster(one) && one.name.toLowerCase() === text.toLowerCase(),
     (one) => isOfCluster(one) && one.instance === resolved?.uuid,
   ]);
+  if (!backup.isVolume) return backup;
+  throw new AppError("change_refused", {
+    what: `restore ${backup.id} as an instance`,
+    reason: "it is a backup of a named volume; use `muster volumes restore`",
+  });
 }
 
 function savedSpecOf({ id, spec }: Found<InstanceBackup>): InstanceSpec {

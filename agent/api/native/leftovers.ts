@@ -90,7 +90,16 @@ export async function surveyLeftovers({ queries, leftovers, instanceBackups }: S
   const found = [
     ...onHosts,
     ...locateBackups(queries, "database", ofDatabases.backups),
-    ...locateBackups(queries, "instance", ofInstances.backups),
+    ...locateBackups(
+      queries,
+      "instance",
+      ofInstances.backups.filter(({ isVolume }) => !isVolume),
+    ),
+    ...locateBackups(
+      queries,
+      "volume",
+      ofInstances.backups.filter(({ isVolume }) => isVolume),
+    ),
   ];
   const unreached = new Set([directories, ofDatabases, ofInstances].flatMap((one) => one.unreached));
   return { found: found.toSorted((a, b) => a.key.at - b.key.at), unreached: [...unreached] };
@@ -98,7 +107,7 @@ export async function surveyLeftovers({ queries, leftovers, instanceBackups }: S
 
 function locateBackups(
   { registry }: HostsView,
-  kind: "database" | "instance",
+  kind: "database" | "instance" | "volume",
   newestFirst: readonly (DataBackup & { readonly peer: MemberId })[],
 ): Located[] {
   return [...backupsOfDeleted(registry, newestFirst)].flatMap(([uuid, backups]) =>
@@ -131,6 +140,7 @@ function lossOf({ leftover, key, isInherited }: Located): Loss {
     export: `the export of ${of} on ${where}`,
     database: ofDeleted,
     instance: ofDeleted,
+    volume: ofDeleted,
   }[kind];
   const shared = isInherited
     ? " If the cluster that this one was recovered from still runs, it loses them too."

@@ -5,11 +5,13 @@ import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { volumeReportOf, volumeStateOf } from "#shared/instances/volumes/volume-state.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { namedMountsIn } from "#shared/model/volume-mounts.ts";
+import { backupIntervalOfVolume } from "#shared/registry/queries/backup-intervals.ts";
 import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { assignedHostOf, resolveInstance } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { workloadsUsing } from "#shared/registry/queries/volume-users.ts";
 import {
+  isVolumeLost,
   labelOf,
   namedVolumes,
   ownVolumesOf,
@@ -19,6 +21,8 @@ import {
 } from "#shared/registry/queries/volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
+
+const LOST = { state: "lost", reason: "no host has its files; restore it from a backup" } as const;
 
 /** A volume as users name it. An instance's own volume may have no record, and is then only one of its disks. */
 export type FoundVolume = { readonly name: string } & (
@@ -106,7 +110,8 @@ export function toSummary(queries: Queries, found: FoundVolume): VolumeSummary {
     };
   }
   const { name, record } = found;
-  const [{ state, reason }, report] = [volumeStateOf(queries, record), volumeReportOf(queries, record)];
+  const { state, reason } = isVolumeLost(registry, record) ? LOST : volumeStateOf(queries, record);
+  const report = volumeReportOf(queries, record);
   return {
     name,
     instance: registry.instances.get(record.of?.instance ?? "")?.name ?? null,
@@ -135,5 +140,6 @@ export function toDetail(queries: Queries, found: FoundVolume): VolumeDetail {
     moves_with: linked
       .flatMap((one) => (one.id === found.record?.id ? [] : labelOf(registry, one)))
       .toSorted(byText),
+    backup_interval_h: found.record?.name === undefined ? null : backupIntervalOfVolume(found.record),
   };
 }

@@ -12,6 +12,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { growDisk } from "#shared/instances/operation-plans.ts";
+import { deleteVolume } from "#shared/instances/volumes/backup-plans.ts";
 import { creationSteps } from "#shared/instances/volumes/creation-plans.ts";
 import { placeVolumes } from "#shared/instances/volumes/placement.ts";
 import type { OperationWork } from "#shared/jobs/operation-plan.ts";
@@ -85,14 +86,13 @@ export const volumeRoutes = defineRoutes("Volumes", (route, { queries, jobs }) =
     });
 
   route("DELETE /volumes/:volume", WRITE)
-    .describe("deleteVolume", "Delete a named volume that nothing mounts", VOLUME_PATH)
+    .describe("deleteVolume", "Delete a named volume that nothing mounts, after a final backup", VOLUME_PATH)
     .about(JOB_NOTE)
     .handle((request, reply) => {
       const found = requireVolume(queries, request.params.volume);
       if (found.record?.name === undefined)
         throw refusal("delete", found, "it is an instance's own; remove it from that instance's `volumes`");
-      const { id } = found.record;
-      const work: OperationWork = { commands: [{ type: "volume.delete", id }], locks: [lockOf(id)] };
+      const work = deleteVolume(queries, found.record, { backup: request.query.backup ?? true });
       return submitJob(jobs, request, reply, operation("VOLUME_DELETE", found, work));
     });
 });
@@ -107,7 +107,10 @@ function requireSizeFrom(least: number, size: number): void {
   throw new AppError("bad_request", { field: "size", rule });
 }
 
-function creation(queries: Queries, { name, host, ...spec }: Static<typeof NewVolume>): OperationWork {
+function creation(
+  queries: Queries,
+  { name, host, backup_interval_h: hours, ...spec }: Static<typeof NewVolume>,
+): OperationWork {
   if (!Value.Check(VolumeName, name))
     throw new AppError("bad_request", { field: "name", rule: `must be ${VOLUME_NAME_RULE}` });
   if (volumeNamed(queries.registry, name) !== undefined)
@@ -123,7 +126,13 @@ function creation(queries: Queries, { name, host, ...spec }: Static<typeof NewVo
   if (found.host === null)
     throw refusal("create", { name }, `no host can take it: ${found.reasons.join("; ")}`);
   const settings = { id: randomUUID(), name, size, grows, replicas, host: found.host.peer };
-  return { steps: creationSteps({ type: "volume.create", ...settings }) };
+  return {
+    steps: creationSteps({
+      type: "volume.create",
+      ...settings,
+      ...(hours !== undefined && { backup_interval_h: hours }),
+    }),
+  };
 }
 
 function growth(queries: Queries, found: FoundVolume, size: number): OperationWork {

@@ -40,9 +40,15 @@ async function restoreLost(target: Target, options: ForceOptions): Promise<void>
   for (const warning of warningsOf(coverage)) printError(escapeControls(`warning: ${warning}`));
   await review(target, options, lost);
 
-  const restored = await restoreAll(target, restorable, ({ kind, name, error }) =>
-    say(escapeControls(error === null ? `restored ${kind} ${name}` : `FAILED ${kind} ${name}: ${error}`)),
-  );
+  const onEnd = ({ kind, name, error }: Outcome): void =>
+    say(escapeControls(error === null ? `restored ${kind} ${name}` : `FAILED ${kind} ${name}: ${error}`));
+  // The restore of a named volume chooses the host of its users, so it precedes theirs.
+  const volumes = restorable.filter(({ kind }) => kind === "volume");
+  const others = restorable.filter(({ kind }) => kind !== "volume");
+  const restored = [
+    ...(await restoreAll(target, volumes, onEnd)),
+    ...(await restoreAll(target, others, onEnd)),
+  ];
   const failed = restored.filter(({ error }) => error !== null);
   print(options, { lost, restored }, () =>
     lost.length === 0 ? "no data is lost" : `restored ${restored.length - failed.length} of ${lost.length}`,

@@ -43,7 +43,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
     images: ["remove"],
     secrets: ["remove"],
     tasks: ["delete"],
-    volumes: ["move", "delete", "import"],
+    volumes: ["move", "delete", "import", "restore", "delete-backup"],
     sharding: ["drain"],
     topology: ["apply", "rollback"],
   }).flatMap(([group, names]) => names.map((name) => [group, name])),

@@ -165,6 +165,10 @@ muster volumes move uploads --to host-2
 muster volumes delete uploads --force
 muster volumes import uploads /var/lib/docker/volumes/shop_uploads/_data
 muster volumes export uploads uploads.tar
+muster volumes snapshot uploads
+muster volumes backups uploads
+muster volumes restore uploads --force
+muster volumes delete-backup 2026-03-01T120000Z-host1-uploads.0a1b2c3d4e
 muster networks list
 muster networks create lan 10.1.0.0/24 --gateway 10.1.0.1
 muster networks connect lan --bridge br0

@@ -1,5 +1,6 @@
 import { Option, type Command } from "commander";
 
+import { confirmRestore, requireBackup, runSnapshot } from "#agent/cli/command/snapshots-and-restores.ts";
 import { callApi, CliError, type Target } from "#agent/cli/client/api-client.ts";
 import { reviewLosses, type ForceOptions } from "#agent/cli/command/confirm-data-loss.ts";
 import {
@@ -12,10 +13,9 @@ import {
 import { runJob } from "#agent/cli/command/jobs.ts";
 import { tableWithNotes, unreachableHostWarnings } from "#agent/cli/output/format-backups.ts";
 import { bytes, formatTime } from "#agent/cli/output/format-table.ts";
-import { printError } from "#agent/cli/output/terminal-output.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 import type { InstanceBackupList } from "#shared/contract/workloads.ts";
-import { backupFromListing, restoreBodyOf } from "#shared/lib/backup-choice.ts";
+import { restoreBodyOf } from "#shared/lib/backup-choice.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { fetchInstance, INSTANCE_HELP } from "./instances-client.ts";
@@ -28,25 +28,16 @@ interface RestoreOptions extends ForceOptions {
 }
 
 export function backupIntervalOption(): Option {
-  return new Option(
-    "--backup-every <hours>",
-    "hours between scheduled backups of the disks; 0 for none",
-  ).argParser((text) => wholeNumber(0, 8760)(text.replace(/h$/i, "")));
+  return new Option("--backup-every <hours>", "hours between scheduled backups; 0 for none").argParser(
+    (text) => wholeNumber(0, 8760)(text.replace(/h$/i, "")),
+  );
 }
 
 export function instanceBackupCommands(instances: Command): void {
   clientCommand(instances, "snapshot", "save an instance's disks to the backup store, without stopping it")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const job = await runJob(
-        await targetOf(options),
-        nativeRequest("POST /instances/:instance/snapshot", { instance }),
-      );
-      const [{ id = "", notes = [] } = {}] = (job.operations[0]?.result ?? []) as readonly {
-        readonly id?: string;
-        readonly notes?: readonly string[];
-      }[];
-      print(options, job, () => [`saved ${instance} as ${id}`, ...notes].map(escapeControls).join("\n"));
+      await runSnapshot(instance, nativeRequest("POST /instances/:instance/snapshot", { instance }), options);
     });
 
   clientCommand(instances, "backups", "list the snapshots and scheduled backups of instances")
@@ -86,29 +77,21 @@ export function instanceBackupCommands(instances: Command): void {
       if (options.export !== undefined) return restoreExport(text, options.export, options);
       const target = await targetOf(options);
       const [{ uuid, name }, listed] = [await fetchInstance(target, text), await listBackups(target)];
-      const { backup, warnings } = backupFromListing(listed.backups, id, (one) => one.instance_uuid === uuid);
-      const notes = unreachableHostWarnings(listed);
-      if (backup === undefined)
-        throw new CliError(
-          [
-            id === undefined ? `${name} has no backup` : `backup ${id} was not found`,
-            ...warnings,
-            ...notes,
-          ].join("; "),
-        );
-      for (const warning of warnings) printError(`warning: ${warning}`);
-      const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
+      const { backup, from, notes } = requireBackup(
+        listed,
+        { name, id },
+        (one) => one.instance_uuid === uuid,
+      );
       const request = nativeRequest("POST /instances/:instance/restore", {
         instance: uuid,
         body: restoreBodyOf(backup),
       });
-      const force = options.force ?? options.yes;
-      if (!(await reviewLosses(target, options, { ...request, force, notes, promptsInDoubt: true })))
-        throw new CliError(
-          [...notes, `this would replace the disks of ${name} with ${from}; use --force to confirm`].join(
-            "; ",
-          ),
-        );
+      await confirmRestore(
+        target,
+        options,
+        { ...request, notes },
+        `replace the disks of ${name} with ${from}`,
+      );
       const job = await runJob(target, request);
       print(options, job, () => [`restored ${name} from ${from}`, ...notes].map(escapeControls).join("\n"));
     });
@@ -128,11 +111,12 @@ async function restoreExport(text: string, given: string | true, options: ForceO
   const { uuid, name } = await fetchInstance(target, text);
   const body = { export: given === true ? name : given };
   const request = nativeRequest("POST /instances/:instance/restore-export", { instance: uuid, body });
-  const force = options.force ?? options.yes;
-  if (!(await reviewLosses(target, options, { ...request, force, promptsInDoubt: true })))
-    throw new CliError(
-      `this would replace the disks of ${name} with the export ${body.export}; use --force to confirm`,
-    );
+  await confirmRestore(
+    target,
+    options,
+    request,
+    `replace the disks of ${name} with the export ${body.export}`,
+  );
   print(options, await runJob(target, request), () =>
     escapeControls(`restored ${name} from the export ${body.export}`),
   );

@@ -11,12 +11,14 @@ import {
   type ConnectionOptions,
 } from "#agent/cli/command/connection-options.ts";
 import { runJob } from "#agent/cli/command/jobs.ts";
+import { backupIntervalOption } from "#agent/cli/instances/instance-backups.ts";
 import { bytes, keyValueTable, table } from "#agent/cli/output/format-table.ts";
 import { forcedIf, nativeRequest } from "#shared/contract/native-request.ts";
 import { describeMount, volumeStateWord } from "#shared/contract/volume-words.ts";
 import type { VolumeDetail, VolumeSummary } from "#shared/contract/volumes.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
+import { volumeBackupCommands } from "./volume-backups.ts";
 import { transferCommands, VOLUME_HELP } from "./volume-transfers.ts";
 
 interface CreateOptions extends ConnectionOptions {
@@ -24,6 +26,7 @@ interface CreateOptions extends ConnectionOptions {
   readonly grow?: true;
   readonly replicas?: "1" | "2";
   readonly host?: string;
+  readonly backupEvery?: number;
 }
 
 export function volumeCommands(program: Command): void {
@@ -49,10 +52,18 @@ export function volumeCommands(program: Command): void {
     .option("--grow", "let it grow as it fills, from --size on")
     .addOption(new Option("--replicas <n>", "number of hosts with a copy (default: 2)").choices(["1", "2"]))
     .option("--host <host>", "host for the volume and its users (default: chosen automatically)")
+    .addOption(backupIntervalOption())
     .action(async (name: string, options: CreateOptions) => {
-      const { grow, host } = options;
+      const { grow, host, backupEvery: hours } = options;
       const size = options.size === undefined ? undefined : requireSize(options.size);
-      const body = { name, size, grow, host, replicas: options.replicas === "1" ? 1 : 2 } as const;
+      const body = {
+        name,
+        size,
+        grow,
+        host,
+        backup_interval_h: hours,
+        replicas: options.replicas === "1" ? 1 : 2,
+      } as const;
       const job = await runJob(await targetOf(options), nativeRequest("POST /volumes", { body }));
       print(options, job, () => escapeControls(`created volume ${name}`));
     });
@@ -82,13 +93,14 @@ export function volumeCommands(program: Command): void {
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
 
-  clientCommand(volumes, "delete", "delete a named volume that nothing mounts, with all its files")
+  clientCommand(volumes, "delete", "take a final backup of a named volume that nothing mounts, and delete it")
     .argument("<name>")
     .option("--force", "accept the loss of its files")
-    .action(async (volume: string, options: ForceOptions) => {
+    .option("--no-backup", "skip the final backup; the files since the last backup are lost permanently")
+    .action(async (volume: string, { backup, ...options }: ForceOptions & { readonly backup: boolean }) => {
       const [target, request] = [
         await targetOf(options),
-        nativeRequest("DELETE /volumes/:volume", { volume }),
+        nativeRequest("DELETE /volumes/:volume", { volume, query: backup ? {} : { backup } }),
       ];
       const isAccepted = await reviewLosses(target, options, { ...request, force: options.force });
       const job = await runJob(target, forcedIf(isAccepted, request));
@@ -96,6 +108,7 @@ export function volumeCommands(program: Command): void {
     });
 
   transferCommands(volumes);
+  volumeBackupCommands(volumes);
 }
 
 const sizeOf = (mib: number | null): string => (mib === null ? "-" : bytes(mib * 2 ** 20));
@@ -119,6 +132,7 @@ function volumesTable(volumes: readonly VolumeSummary[]): string {
 }
 
 function volumeTable(one: VolumeDetail): string {
+  const { backup_interval_h: hours } = one;
   const ifSet = (label: string, text: string | null) => (text ? [[label, text]] : []);
   return keyValueTable([
     ["volume", one.name],
@@ -129,6 +143,7 @@ function volumeTable(one: VolumeDetail): string {
     ["host", one.host ?? "-"],
     ["replica", one.replica_host ?? "-"],
     ...ifSet("moving to", one.moving_to),
+    ...ifSet("backups", hours === null ? null : hours === 0 ? "none" : `every ${hours} h`),
     ["users", one.users.join(", ") || "-"],
     ...ifSet("mounted in", one.mounts.map((mount) => describeMount(mount.instance, mount)).join(", ")),
     ...ifSet("moves with", one.moves_with.join(", ")),

@@ -2,11 +2,12 @@ import { BackupScheduler } from "#agent/lib/backup-store/scheduler.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { isBackupDue } from "#shared/instances/backup-plans.ts";
+import { isBackupDue, isVolumeBackupDue } from "#shared/instances/backup-plans.ts";
 import { DISK_TASK_TIMEOUT_MS } from "#shared/instances/job-steps.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { backupIntervalOf } from "#shared/registry/queries/backup-intervals.ts";
+import { backupIntervalOf, backupIntervalOfVolume } from "#shared/registry/queries/backup-intervals.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Volume } from "#shared/registry/records/volume.ts";
 import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
 import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
@@ -28,7 +29,7 @@ interface Deps {
   readonly log: Log;
   /** Returns the time of an instance's newest scheduled backup in the store. */
   readonly newestOf: (uuid: string, signal: AbortSignal) => Promise<number | null>;
-  readonly backUp: (instance: Instance, signal: AbortSignal) => Promise<{ readonly at: number }>;
+  readonly backUp: (uuid: string, signal: AbortSignal) => Promise<{ readonly at: number }>;
   /** Returns why an instance's disks still wait for their final backup. */
   readonly finalErrorOf: (uuid: string) => string | undefined;
   /** Deletes expired backups, including those of instances that have been deleted or moved. */
@@ -39,7 +40,7 @@ interface Deps {
   readonly onChange: () => void;
 }
 
-/** Decides when this host's instances are backed up. */
+/** Decides when this host's instances are backed up. A named volume counts as one here, with its ID as the UUID. */
 export class BackupSchedule implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #scheduler: BackupScheduler;
@@ -68,7 +69,7 @@ export class BackupSchedule implements AsyncDisposable {
   }
 
   start(): void {
-    this.#watching = this.#deps.registry.watch(["instances"], (changes) => {
+    this.#watching = this.#deps.registry.watch(["instances", "volumes"], (changes) => {
       if (changes?.some(({ id }) => this.#isScheduled(id) || this.errorOf(id) !== undefined) !== false)
         this.#scheduler.wake();
     });
@@ -113,15 +114,21 @@ export class BackupSchedule implements AsyncDisposable {
   }
 
   #isScheduled(uuid: string): boolean {
-    const { state } = this.#deps.registry;
-    const instance = state.instances.get(uuid);
-    return instance?.host === this.#deps.self && (backupIntervalOf(instance) ?? 0) > 0;
+    const record = this.#recordOf(uuid);
+    if (record?.host !== this.#deps.self) return false;
+    return ("uuid" in record ? (backupIntervalOf(record) ?? 0) : backupIntervalOfVolume(record)) > 0;
+  }
+
+  #recordOf(uuid: string): Instance | Volume | undefined {
+    const { instances, volumes } = this.#deps.registry.state;
+    return instances.get(uuid) ?? volumes.get(uuid);
   }
 
   #scheduled(): string[] {
     for (const remembered of [this.#known, this.#overruns])
       for (const uuid of remembered.keys()) if (!this.#isScheduled(uuid)) remembered.delete(uuid);
-    return [...this.#deps.registry.state.instances.keys()].filter((uuid) => this.#isScheduled(uuid));
+    const { instances, volumes } = this.#deps.registry.state;
+    return [...instances.keys(), ...volumes.keys()].filter((uuid) => this.#isScheduled(uuid));
   }
 
   async #isDue(uuid: string, signal: AbortSignal): Promise<boolean> {
@@ -130,24 +137,26 @@ export class BackupSchedule implements AsyncDisposable {
     if (!this.#known.has(uuid) || this.#unchecked.has(uuid)) this.#learn(uuid, await newestOf(uuid, signal));
     this.#unchecked.delete(uuid);
     const newestMs = this.#known.get(uuid)?.newestMs ?? null;
-    const instance = registry.state.instances.get(uuid);
-    return instance?.host === self && isBackupDue(registry.state, instance, newestMs, clock.now());
+    const record = this.#recordOf(uuid);
+    if (record?.host !== self) return false;
+    return "uuid" in record
+      ? isBackupDue(registry.state, record, newestMs, clock.now())
+      : isVolumeBackupDue(registry.state, record, newestMs, clock.now());
   }
 
   async #backUp(uuid: string, signal: AbortSignal): Promise<void> {
-    const { registry, clock, backUp } = this.#deps;
-    const [instance, known] = [registry.state.instances.get(uuid), this.#known.get(uuid)];
-    if (instance === undefined || known === undefined) return;
+    const { clock, backUp } = this.#deps;
+    const [record, known] = [this.#recordOf(uuid), this.#known.get(uuid)];
+    if (record === undefined || known === undefined) return;
     const overrun = this.#overruns.get(uuid);
     if (overrun !== undefined && clock.monotonicMs() < overrun.retryMs) throw overrun.error;
     try {
-      this.#learn(uuid, (await backUp(instance, signal)).at);
+      this.#learn(uuid, (await backUp(uuid, signal)).at);
     } catch (error) {
       if (error instanceof PauseTooLong)
         this.#overruns.set(uuid, { error, retryMs: clock.monotonicMs() + OVERRUN_RETRY_MS });
       // A backup that a stop, restart or move of the instance has cut short is at first repeated without a warning.
-      const isInterrupted =
-        error instanceof SnapshotInterrupted || registry.state.instances.get(uuid) !== instance;
+      const isInterrupted = error instanceof SnapshotInterrupted || this.#recordOf(uuid) !== record;
       this.#known.set(uuid, { ...known, interruptions: known.interruptions + 1 });
       if (!isInterrupted || known.interruptions >= INTERRUPTIONS_MAX) throw error;
     }

@@ -29,7 +29,7 @@ export interface VolumeCaptureDeps {
   readonly whileUndisturbed: <T>(uuid: string, work: () => Promise<T>) => Promise<T>;
 }
 
-interface Options extends Pick<SnapshotOptions, "signal" | "appendLog" | "addNote"> {
+export interface CaptureOptions extends Pick<SnapshotOptions, "signal" | "appendLog" | "addNote"> {
   /** The longest that writes may pause. */
   readonly pauseS: number;
 }
@@ -39,7 +39,7 @@ export async function captureVolumes(
   deps: VolumeCaptureDeps,
   { instance, record }: Subject,
   into: string,
-  given: Options,
+  given: CaptureOptions,
 ): Promise<CapturedDisks> {
   const { signal } = given;
   const [paths, raw] = [deps.storage.pathsOf(instance), join(into, "raw")];
@@ -51,7 +51,8 @@ export async function captureVolumes(
   const home = new WorkloadPath(into).below("home.tar");
   const guest = await unlessChanged(deps.registry, record, signal, async (guarded) => {
     const options = { ...given, signal: guarded };
-    const catchUp = await prepare(deps, instance, copies, options);
+    const isRunning = (await deps.drivers.process.inspect(instance.uuid)).state === "up";
+    const catchUp = await prepareCopies(copies, isRunning, options);
     await using file = await home.open("create");
     const instant = { paths, catchUp, write: (chunk: Buffer) => file.writeFile(chunk) };
     return await deps.whileUndisturbed(instance.uuid, async () => {
@@ -62,20 +63,29 @@ export async function captureVolumes(
   });
   await compress((await home.open()).createReadStream(), join(into, HOME_ARCHIVE), signal);
   await home.remove();
-  // A replicated volume cannot discard, so its file keeps the data of deleted files.
-  for (const [index, { mount }] of paths.disks.entries())
-    if (mount !== undefined) await dropFreeBlocks(rawFileOf(raw, String(index)), signal);
-  await consume(pack(raw), (content) => compress(content, join(into, DISKS_ARCHIVE), signal));
-  await WorkloadPath.entry(raw).remove();
+  const volumes = paths.disks.flatMap(({ mount }, index) => (mount === undefined ? [] : index));
+  await archiveCopies(raw, volumes, join(into, DISKS_ARCHIVE), signal);
   return { files: [DISKS_ARCHIVE, HOME_ARCHIVE], guest };
 }
 
+/** Replaces the directory `raw` with an archive of the disks in it. `volumes` has the indexes of those that are volumes. */
+export async function archiveCopies(
+  raw: string,
+  volumes: readonly number[],
+  archive: string,
+  signal: AbortSignal,
+): Promise<void> {
+  // A replicated volume cannot discard, so its file keeps the data of deleted files.
+  for (const index of volumes) await dropFreeBlocks(rawFileOf(raw, String(index)), signal);
+  await consume(pack(raw), (content) => compress(content, archive, signal));
+  await WorkloadPath.entry(raw).remove();
+}
+
 /** Makes first copies of the disks, and returns the function that brings them up to date. */
-async function prepare(
-  { drivers }: VolumeCaptureDeps,
-  { uuid }: Instance,
+export async function prepareCopies(
   copies: readonly DiskCopy[],
-  { signal, pauseS, appendLog }: Options,
+  isInUse: boolean,
+  { signal, pauseS, appendLog }: CaptureOptions,
 ): Promise<() => Promise<void>> {
   const cloneAll = async (): Promise<boolean> => {
     for (const copy of copies) if (!(await copy.clone())) return false;
@@ -85,7 +95,7 @@ async function prepare(
     return async () => {
       if (!(await cloneAll())) throw new Error("a disk could not be cloned");
     };
-  if ((await drivers.process.inspect(uuid)).state === "up") await requireShortPause(copies, pauseS, signal);
+  if (isInUse) await requireShortPause(copies, pauseS, signal);
   appendLog("copying the disks");
   // Writeback of the first copy would otherwise slow down the pass during the pause.
   for (const copy of copies) await copy.update(signal, { syncs: true });
@@ -115,7 +125,7 @@ async function copyAtOneInstant(
   { drivers }: VolumeCaptureDeps,
   { uuid, kind }: Instance,
   { paths: { home }, catchUp, write }: Instant,
-  { signal, pauseS: seconds, addNote }: Options,
+  { signal, pauseS: seconds, addNote }: CaptureOptions,
 ): Promise<GuestState> {
   const isContainer = kind === "container";
   const packHome = () =>
@@ -136,9 +146,11 @@ async function copyAtOneInstant(
     ? await drivers.container.pauseWrites(uuid, { seconds, signal })
     : await drivers.process.pauseWrites(uuid, { seconds, signal, home });
   await catchUp();
-  addNote(`writes paused for ${((await pause.finish(write)) / 1000).toFixed(2)} s`);
+  addNote(describePause(await pause.finish(write)));
   return isContainer ? "frozen" : "running";
 }
+
+export const describePause = (ms: number): string => `writes paused for ${(ms / 1000).toFixed(2)} s`;
 
 async function consume(archive: ArchiveStream, read: (content: ArchiveStream["content"]) => Promise<void>) {
   using _stopped = { [Symbol.dispose]: archive.stop };

@@ -3,7 +3,12 @@ import { join } from "node:path";
 import PQueue from "p-queue";
 import { Type } from "typebox";
 
-import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/path-component-validation.ts";
+import {
+  isPlainUuid,
+  parseOrBadRequest,
+  PlainUuid,
+  requireInstance,
+} from "#agent/instances/path-component-validation.ts";
 import { encrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { MeshBackups } from "#agent/lib/backup-store/mesh-backups.ts";
 import { openStore } from "#agent/lib/backup-store/open-store.ts";
@@ -23,11 +28,13 @@ import {
   scheduledBackups,
   SNAPSHOT_TASK,
 } from "#shared/instances/backup-plans.ts";
+import { RESTORE_VOLUME_TASK } from "#shared/instances/volumes/backup-plans.ts";
 import { BACKUP_PAUSE_S_DEFAULT, InstanceBackup, whyNoBackups } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { incarnationTagOf, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { backupOfJob, newestUsableBackup } from "#shared/registry/queries/usable-backups.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import { usersOf, volumesOn } from "#shared/registry/queries/volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import {
   INSTANCE_BACKUPS,
@@ -41,6 +48,12 @@ import { BackupSchedule } from "./backup-schedule.ts";
 import { captureVm, type CaptureDeps } from "./capture-vm.ts";
 import { FinalBackups } from "./final-backups.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
+import {
+  captureNamedVolume,
+  requireOwnedVolume,
+  restoreNamedVolume,
+  type NamedVolumeDeps,
+} from "./named-volumes.ts";
 import { restoreDisks, type RestoreDeps } from "./restore-disks.ts";
 import { captureVolumes, type VolumeCaptureDeps } from "./capture-volumes.ts";
 import type { SnapshotOptions } from "#agent/instances/drivers/qemu/disk-snapshots.ts";
@@ -55,10 +68,13 @@ const LIST_MS_MAX = 4000;
 const PROGRESS_INTERVAL_MS = 5000;
 
 const InstanceParams = Type.Object({ uuid: PlainUuid });
+/** A final backup expires like a scheduled one. */
+const SnapshotParams = Type.Object({ uuid: PlainUuid, isFinal: Type.Optional(Type.Boolean()) });
 const BackupParams = Type.Object({ backup: InstanceBackup.properties.id });
 
 type Deps = CaptureDeps &
   Omit<VolumeCaptureDeps, "whileUndisturbed"> &
+  NamedVolumeDeps &
   RestoreDeps & {
     readonly registry: Registry;
     readonly storage: Pick<InstanceStorage, "beforeRemoval" | "markBackedUp">;
@@ -72,20 +88,36 @@ type Deps = CaptureDeps &
 
 type Setting = BackupStoreSetting & { readonly dataDir: string };
 type Store = BackupStore<InstanceBackup>;
-type Request = Omit<SnapshotOptions, "onProgress"> &
-  Pick<InstanceBackup, "job"> &
-  Pick<VolumeCaptureDeps, "whileUndisturbed">;
+type Request = Omit<SnapshotOptions, "onProgress"> & Pick<InstanceBackup, "job">;
+type WhileUndisturbed = VolumeCaptureDeps["whileUndisturbed"];
+
+/** An instance or a named volume, as its backup needs it. */
+interface Source {
+  readonly uuid: string;
+  readonly name: string;
+  /** The directory for temporary copies. */
+  readonly home: string;
+  /** Writes the backup's files into a private directory. Returns their names, and their part of the manifest. */
+  readonly capture: (
+    into: string,
+    options: SnapshotOptions & { readonly isEncrypted: boolean },
+  ) => Promise<
+    Pick<InstanceBackup, "kind" | "isVolume" | "group" | "guest" | "disks" | "spec"> & {
+      readonly files: readonly string[];
+    }
+  >;
+}
 
 const UNLOGGED = { job: null, appendLog: () => undefined, addNote: () => undefined };
 
-/** Backs up this host's instances to the backup store, and restores them. */
+/** Backs up this host's instances and named volumes to the backup store, and restores them. */
 export class InstanceBackups implements AsyncDisposable {
   readonly mesh: MeshBackups<InstanceBackup>;
   readonly schedule: BackupSchedule;
   readonly final: FinalBackups;
   readonly #deps: Deps;
   readonly #queue = new PQueue({ concurrency: CONCURRENT_BACKUPS_MAX });
-  /** By instance, the removal of what the previous agent run has left. */
+  /** By instance or volume, the removal of what the previous agent run has left. */
   readonly #cleanups = new Map<string, Promise<void>>();
   /** By instance on this host, the monotonic time until which its last backup may have paused it. */
   readonly #pausedUntil = new Map<string, number>();
@@ -101,7 +133,8 @@ export class InstanceBackups implements AsyncDisposable {
       list: async () => (await this.#store).list(AbortSignal.timeout(LIST_MS_MAX)),
       source: { readChunk: async (...args) => (await this.#store).readChunk(...args) },
       // Peers can list an S3 bucket themselves, so a host without disks does not list it for them.
-      listsForPeers: () => this.#setting.bucket === undefined || this.#localInstances.length > 0,
+      listsForPeers: () =>
+        this.#setting.bucket === undefined || this.#localInstances.length + this.#localVolumes.length > 0,
     });
     this.final = new FinalBackups({
       ...deps,
@@ -114,7 +147,7 @@ export class InstanceBackups implements AsyncDisposable {
         const backups = (await this.#scheduled(await this.#store, signal)).get(uuid);
         return newestUsableBackup(deps.registry.state, backups ?? [])?.at ?? null;
       },
-      backUp: (instance, signal) => this.#backUp(instance, { ...UNLOGGED, signal }),
+      backUp: (uuid, signal) => this.#backUp(uuid, { ...UNLOGGED, signal }),
       finalErrorOf: (uuid) => this.final.errorOf(uuid),
       isPaused: () => this.#setting.isProvisional === true,
       prune: (signal) => this.#pruneOwn(signal),
@@ -133,6 +166,11 @@ export class InstanceBackups implements AsyncDisposable {
       this.#cleanups.set(
         one.uuid,
         cleanUp(one).catch(() => undefined),
+      );
+    for (const id of this.#localVolumes)
+      this.#cleanups.set(
+        id,
+        removeStaging(this.#deps.volumes.directoryOf(id)).catch(() => undefined),
       );
     this.schedule.start();
   }
@@ -160,7 +198,8 @@ export class InstanceBackups implements AsyncDisposable {
     });
     return [
       handler(SNAPSHOT_TASK, "take the snapshot", (task) => this.#snapshot(task)),
-      handler(RESTORE_TASK, "restore the backup", (task) => this.#restore(task)),
+      handler(RESTORE_TASK, "restore the backup", (task) => this.#restore(task, restoreDisks)),
+      handler(RESTORE_VOLUME_TASK, "restore the volume", (task) => this.#restore(task, restoreNamedVolume)),
       handler(DELETE_BACKUP_TASK, "delete the backup", (task) => this.#delete(task)),
     ];
   }
@@ -180,13 +219,18 @@ export class InstanceBackups implements AsyncDisposable {
     return all.filter(({ host, disks }) => host === transport.self && disks.length > 0);
   }
 
+  get #localVolumes(): readonly string[] {
+    const { owned } = volumesOn(this.#deps.registry.state, this.#deps.transport.self);
+    return owned.flatMap(({ id, name }) => (name !== undefined && isPlainUuid(id) ? id : []));
+  }
+
   async #scheduled(store: Store, signal: AbortSignal) {
     return scheduledBackups(await store.list(signal));
   }
 
   async #snapshot({ params, job, signal, appendLog }: HostTask) {
     const { registry } = this.#deps;
-    const { uuid } = parseOrBadRequest(InstanceParams, params);
+    const { uuid, isFinal = false } = parseOrBadRequest(SnapshotParams, params);
     await this.schedule.interrupt(uuid, signal);
     const stored = (await (await this.#store).list(signal)).filter((one) => one.instance === uuid);
     const notes: string[] = [];
@@ -196,15 +240,17 @@ export class InstanceBackups implements AsyncDisposable {
     };
     const { id, bytes, guest } =
       backupOfJob(registry.state, stored, job) ??
-      (await this.#backUp(requireInstance(registry, uuid), { job, signal, appendLog, addNote }));
+      (await this.#backUp(uuid, { job: isFinal ? null : job, signal, appendLog, addNote }));
     this.schedule.refresh(uuid);
     return { id, bytes, guest, ...(notes.length > 0 && { notes }) };
   }
 
-  async #restore(task: HostTask): Promise<void> {
-    await this.schedule.interrupt(parseOrBadRequest(InstanceParams, task.params).uuid, task.signal);
+  async #restore(task: HostTask, restore: typeof restoreDisks | typeof restoreNamedVolume): Promise<void> {
+    const { uuid } = parseOrBadRequest(InstanceParams, task.params);
+    await this.schedule.interrupt(uuid, task.signal);
+    await this.#cleanups.get(uuid);
     const { encryptionKeyFile } = this.#setting;
-    await restoreDisks(this.#deps, { sourceAt: (peer) => this.mesh.sourceAt(peer), encryptionKeyFile }, task);
+    await restore(this.#deps, { sourceAt: (peer) => this.mesh.sourceAt(peer), encryptionKeyFile }, task);
   }
 
   async #delete({ params, signal }: HostTask): Promise<void> {
@@ -232,11 +278,16 @@ export class InstanceBackups implements AsyncDisposable {
     }
   }
 
-  #backUp(instance: Instance, request: Omit<Request, "whileUndisturbed">): Promise<InstanceBackup> {
-    const whileUndisturbed = this.#whileUndisturbed.bind(this);
-    return this.#queue.add(() =>
-      this.#stageAndSave({ instance, record: instance }, { ...request, whileUndisturbed }),
-    );
+  #backUp(uuid: string, request: Request): Promise<InstanceBackup> {
+    const { registry, runExclusive } = this.#deps;
+    const sourceOf = (): Source => {
+      if (registry.state.volumes.has(uuid)) return this.#volumeSource(uuid);
+      const instance = requireInstance(registry, uuid);
+      return this.#instanceSource({ instance, record: instance }, (_uuid, work) =>
+        runExclusive(uuid, () => this.#whilePausing([uuid], work)),
+      );
+    };
+    return this.#queue.add(() => this.#stageAndSave(sourceOf, request));
   }
 
   /** Runs within the instance's reconciler. A final backup expires like a scheduled one. */
@@ -246,22 +297,54 @@ export class InstanceBackups implements AsyncDisposable {
       throw new Error("this host does not have the cluster's settings yet");
     // A VM's snapshots must not overlap. Any other backup ends with the change of the record.
     if (INSTANCE_KINDS[kind].isVm) await this.schedule.interrupt(uuid, signal);
-    await this.#stageAndSave(subject, { ...UNLOGGED, signal, whileUndisturbed: (_uuid, work) => work() });
+    await this.#stageAndSave(() => this.#instanceSource(subject, (_uuid, work) => work()), {
+      ...UNLOGGED,
+      signal,
+    });
   }
 
-  async #stageAndSave(
-    subject: Subject,
-    { job, signal, appendLog, addNote, whileUndisturbed }: Request,
-  ): Promise<InstanceBackup> {
-    const { instance } = subject;
-    const { registry, transport, clock, log, storage } = this.#deps;
-    const { uuid, name } = instance;
-    signal.throwIfAborted();
-    const { encryptionKeyFile, keepMs, refusal } = this.#setting;
-    if (refusal !== undefined) throw new Error(refusal);
+  #instanceSource(subject: Subject, whileUndisturbed: WhileUndisturbed): Source {
+    const [{ instance }, { transport, storage, cipher }] = [subject, this.#deps];
     const reason =
       instance.host === transport.self ? whyNoBackups(instance) : "the instance has moved to another host";
     if (reason !== null) throw new Error(reason);
+    return {
+      uuid: instance.uuid,
+      name: instance.name,
+      home: storage.directoryOf(instance),
+      capture: (into, { isEncrypted, ...options }) => {
+        // An encrypted backup must not depend on the login keys, and any other must not reveal the values.
+        const saved = isEncrypted ? { ...subject, instance: decryptValues(instance, cipher) } : subject;
+        return this.#capture(saved, into, options, whileUndisturbed);
+      },
+    };
+  }
+
+  #volumeSource(id: string): Source {
+    const [deps, volume] = [this.#deps, requireOwnedVolume(this.#deps, id)];
+    const whilePausing = <T>(work: () => Promise<T>): Promise<T> =>
+      this.#whilePausing(
+        usersOf(deps.registry.state, volume).map(({ uuid }) => uuid),
+        work,
+      );
+    return {
+      uuid: id,
+      name: volume.name,
+      home: deps.volumes.directoryOf(id),
+      capture: (into, options) =>
+        captureNamedVolume(deps, volume, into, { ...options, pauseS: this.#pauseS, whilePausing }),
+    };
+  }
+
+  async #stageAndSave(
+    sourceOf: () => Source,
+    { job, signal, appendLog, addNote }: Request,
+  ): Promise<InstanceBackup> {
+    const { registry, transport, clock, log } = this.#deps;
+    signal.throwIfAborted();
+    const { encryptionKeyFile, keepMs, refusal } = this.#setting;
+    if (refusal !== undefined) throw new Error(refusal);
+    const { uuid, name, home, capture } = sourceOf();
     const store = await this.#store;
     const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
     const taken = new Set((await store.list(signal)).map(({ id }) => id));
@@ -269,17 +352,13 @@ export class InstanceBackups implements AsyncDisposable {
     const id = newBackupId(registry.state, { at, host, node: name }, taken);
     const origin = { version: 1, id, instance: uuid, name, host, at, job } as const;
 
-    const home = storage.directoryOf(instance);
     await this.#cleanups.get(uuid);
     await removeStaging(home);
     await using staging = await makeStaging(home, 0o700);
     const { path: directory } = staging;
     const staged = await whileSpaceLasts(home, signal, async (guarded) => {
       const options = { signal: guarded, appendLog, addNote, onProgress: progressLogger(clock, appendLog) };
-      // An encrypted backup must not depend on the login keys, and any other must not reveal the values.
-      const saved =
-        keys === null ? subject : { ...subject, instance: decryptValues(instance, this.#deps.cipher) };
-      const { files, ...contents } = await this.#capture(saved, directory, options, whileUndisturbed);
+      const { files, ...contents } = await capture(directory, { ...options, isEncrypted: keys !== null });
       const plain: NewBackup<InstanceBackup> = { directory, files, manifest: { ...origin, ...contents } };
       return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, guarded);
     });
@@ -290,7 +369,7 @@ export class InstanceBackups implements AsyncDisposable {
     const backup = await saveAndPrune({ ...this.#deps, store }, staged, { list, keepMs }, signal);
     log.info(
       { id, bytes: backup.bytes, guest: backup.guest, place: store.location },
-      "backed up an instance",
+      backup.isVolume ? "backed up a volume" : "backed up an instance",
     );
     return backup;
   }
@@ -300,7 +379,7 @@ export class InstanceBackups implements AsyncDisposable {
     subject: Subject,
     into: string,
     options: SnapshotOptions,
-    whileUndisturbed: Request["whileUndisturbed"],
+    whileUndisturbed: WhileUndisturbed,
   ) {
     const { instance } = subject;
     const { kind, disks } = instance;
@@ -323,14 +402,14 @@ export class InstanceBackups implements AsyncDisposable {
     };
   }
 
-  #whileUndisturbed<T>(uuid: string, work: () => Promise<T>): Promise<T> {
-    const { registry, clock, runExclusive } = this.#deps;
+  /** Runs `work`, during which the health checks of these instances do not count. */
+  #whilePausing<T>(uuids: readonly string[], work: () => Promise<T>): Promise<T> {
+    const { registry, clock } = this.#deps;
     for (const known of this.#pausedUntil.keys())
       if (!registry.state.instances.has(known)) this.#pausedUntil.delete(known);
-    return runExclusive(uuid, () => {
-      this.#pausedUntil.set(uuid, Infinity);
-      return work().finally(() => this.#pausedUntil.set(uuid, clock.monotonicMs()));
-    });
+    const mark = (untilMs: number): void => uuids.forEach((uuid) => this.#pausedUntil.set(uuid, untilMs));
+    mark(Infinity);
+    return work().finally(() => mark(clock.monotonicMs()));
   }
 }
 

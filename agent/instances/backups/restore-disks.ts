@@ -48,7 +48,7 @@ export interface RestoreDeps extends ReplacementDeps {
   readonly ownerOf: (image: string) => Promise<SystemUser | null>;
 }
 
-interface Sources {
+export interface Sources {
   readonly sourceAt: (peer: string) => BackupSource;
   readonly encryptionKeyFile: string | undefined;
 }
@@ -74,6 +74,18 @@ export async function restoreDisks(deps: RestoreDeps, sources: Sources, task: Ho
   if (isNew) await applySavedSettings(deps, uuid, saved, task);
 }
 
+/** Writes a backup's files into a private directory, verified and decrypted. */
+export async function fetchFiles(
+  backup: InstanceBackup,
+  { source, keyFile }: Pick<RequestedBackup, "keyFile"> & { readonly source: BackupSource },
+  directory: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(keyFile) : null;
+  await fetchBackup(source, backup, directory, signal);
+  if (keys !== null) await decrypt(backup, { keys, directory }, signal);
+}
+
 interface Target {
   readonly instance: Instance;
   readonly owner: SystemUser | null;
@@ -91,10 +103,8 @@ async function unpack(
   const saved = disksOfBackup(backup);
   const reason = whyDisksDiffer(saved, instance);
   if (reason !== null) throw new Error(reason);
-  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(requested.keyFile) : null;
   await using staging = await makeStaging(into, 0o700);
-  await fetchBackup(source, backup, staging.path, signal);
-  if (keys !== null) await decrypt(backup, { keys, directory: staging.path }, signal);
+  await fetchFiles(backup, { source, ...requested }, staging.path, signal);
   if (INSTANCE_KINDS[instance.kind].isVm)
     for (const [index, disk] of instance.disks.entries()) {
       await RAW_FILES.ensure({ uuid: instance.uuid, directory: into }, disk, { isNew: true, isInUse: false });

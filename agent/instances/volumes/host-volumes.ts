@@ -1,11 +1,15 @@
+import { rename } from "node:fs/promises";
 import type { Duplex } from "node:stream";
 
 import type { ToolShells } from "#agent/instances/drivers/container/tool-shells.ts";
+import type { PauseOptions } from "#agent/instances/drivers/write-pause.ts";
 import type { InstancePortAllocator } from "#agent/instances/drivers/port-allocator.ts";
 import { isPlainUuid } from "#agent/instances/path-component-validation.ts";
 import type { ReplicaStore } from "#agent/instances/replication/secondary.ts";
+import { retire } from "#agent/instances/storage/disks/retired-disks.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { Loop } from "#agent/lib/clock/loop.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { VolumeTransferKind } from "#agent/ports/instances.ts";
 import type { TaskHandler } from "#agent/ports/jobs.ts";
@@ -42,8 +46,8 @@ import { VolumeFiles } from "./volume-files.ts";
 import { serveVolumeReplicas } from "./volume-replicas.ts";
 import type { VolumeRoot } from "./volume-root.ts";
 import { volumeTasks } from "./volume-tasks.ts";
-import { VolumeTransfers } from "./volume-transfers.ts";
 import { reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
+import { MOUNT_PATH, untilServed, VolumeTransfers } from "./volume-transfers.ts";
 
 const WATCH_MS = { busy: 250, idle: 2000, unused: 600_000 };
 const STOP_POLL_MS = 20;
@@ -82,7 +86,7 @@ export class HostVolumes implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #tag: string;
   readonly #volumes = new Map<string, LocalVolume>();
-  /** The instances whose files are being replaced. */
+  /** The instances and named volumes whose files are being replaced. */
   readonly #suspended = new Set<{ readonly uuid: string }>();
   readonly #files: VolumeFiles;
   readonly #tools = new ReplicationTools();
@@ -196,7 +200,7 @@ export class HostVolumes implements AsyncDisposable {
     if (reconciler.owned.mode === "plain" && path.setup === null)
       throw refusal("its instance has run since before the upgrade; restart it first");
     return this.#transfers.open(id, kind, {
-      attach: () => (this.#require([volume]).length === 0 ? path.name : null),
+      attach: () => this.#deviceOf(volume),
       holdUsers: (signal) => this.#holdUsers(volume, signal),
       whyWithdrawn: () => {
         const term = registry.state.volumes.get(id)?.term;
@@ -207,12 +211,69 @@ export class HostVolumes implements AsyncDisposable {
     });
   }
 
-  /** Leaves a stopped instance's own volumes alone until the result is disposed, and has their replicas rebuilt. */
+  /** Returns a volume's directory on this host, which only the agent can read. */
+  directoryOf(id: string): string {
+    return this.#files.directoryOf(id);
+  }
+
+  /** Returns the file of a volume that this host owns. Rejects unless it has all the volume's data. */
+  async fileOf(volume: Volume): Promise<string> {
+    const isWhole = !volume.awaitsBackup && (await this.#files.inspect(volume)).state === "whole";
+    if (!isWhole) throw new Error("its file on this host is lost or damaged");
+    return this.#files.diskOf(volume).path;
+  }
+
+  isMounted({ id }: Volume): boolean {
+    return this.#volumes.get(id)?.path.isMounted() === true;
+  }
+
+  /** Runs `work` while a volume's file system is frozen, and returns for how many milliseconds it was. */
+  async whileFrozen(
+    volume: Volume,
+    limits: Pick<PauseOptions, "seconds" | "signal">,
+    work: () => Promise<void>,
+  ): Promise<number> {
+    const { clock, shells } = this.#deps;
+    const device = await untilServed(clock, () => this.#deviceOf(volume), limits.signal);
+    let pausedMs = 0;
+    // Users come and go, and the freeze needs a mount that outlasts it.
+    await shells.run(
+      [{ device, path: MOUNT_PATH, isOwn: true, isReadOnly: true }],
+      async (_start, freeze) => {
+        using pause = await freeze(limits);
+        await work();
+        pausedMs = await pause.finish(() => Promise.resolve());
+      },
+    );
+    return pausedMs;
+  }
+
+  /** Makes a file in a named volume's directory its content, while its users are stopped. The former file is retained. */
+  async replace(volume: Volume, file: string, signal: AbortSignal): Promise<void> {
+    const [{ registry, storage }, { id, host }] = [this.#deps, volume];
+    const { path } = this.#files.diskOf(volume);
+    // A user that is added from now on waits for the volume.
+    using _marked = this.#markSuspended(id);
+    using _held = await this.#holdUsers(volume, signal);
+    using _suspended = await this.suspend(id, signal);
+    if ((await WorkloadPath.entry(path).stat()) !== null)
+      await retire(storage.local, { uuid: id, installed: registry.state.index }, [path], []);
+    await rename(file, path);
+    await this.#files.sync(volume);
+    await new WorkloadPath(this.directoryOf(id)).syncDirectory();
+    await commit(registry, { type: "volume.made", id, host });
+  }
+
+  /**
+   * Leaves a named volume or an instance's own volumes alone until the result is disposed, and has their replicas
+   * rebuilt. Their users must be stopped.
+   */
   async suspend(uuid: string, signal: AbortSignal): Promise<Disposable> {
     const { registry, clock } = this.#deps;
     using stack = new DisposableStack();
-    this.#suspended.add(stack.adopt({ uuid }, (mark) => void this.#suspended.delete(mark)));
-    for (const { id } of ownVolumesOf(registry.state, uuid)) {
+    stack.use(this.#markSuspended(uuid));
+    const named = registry.state.volumes.get(uuid);
+    for (const { id } of named === undefined ? ownVolumesOf(registry.state, uuid) : [named]) {
       const { reconciler, path } = this.#volumeOf(id);
       while (!(await reconciler.runExclusive(() => Promise.resolve(path.setup === null))))
         await clock.sleep(STOP_POLL_MS, signal);
@@ -220,7 +281,7 @@ export class HostVolumes implements AsyncDisposable {
         await reconciler.owned.resyncs.cancel();
         const volume = registry.state.volumes.get(id);
         if (volume?.host !== this.#deps.transport.self)
-          throw new Error("the instance has moved to another host");
+          throw new Error("the volume has moved to another host");
         const to = volume.replica?.host;
         // Without a replica, this proves that no other host can take the volume over.
         await commit(
@@ -260,13 +321,29 @@ export class HostVolumes implements AsyncDisposable {
     return awaited;
   }
 
-  #constraintsOf({ id, of }: Volume): Constraints {
+  /** Has a volume served, and returns its device once it is. */
+  #deviceOf(volume: Volume): string | null {
+    return this.#require([volume]).length === 0 ? this.#volumeOf(volume.id).path.name : null;
+  }
+
+  #markSuspended(uuid: string): Disposable {
+    const mark = { uuid };
+    this.#suspended.add(mark);
+    return {
+      [Symbol.dispose]: () => {
+        this.#suspended.delete(mark);
+        this.#wake([uuid]);
+      },
+    };
+  }
+
+  #constraintsOf({ id, of, awaitsBackup }: Volume): Constraints {
     return {
       isLeaving: this.#handovers.isLeaving(id),
       isSuspended:
-        of !== undefined &&
-        (this.#deps.registry.state.instances.get(of.instance)?.deleting ??
-          this.#suspended.values().some(({ uuid }) => uuid === of.instance)),
+        awaitsBackup ??
+        this.#deps.registry.state.instances.get(of?.instance ?? "")?.deleting ??
+        this.#suspended.values().some(({ uuid }) => uuid === (of?.instance ?? id)),
     };
   }
 

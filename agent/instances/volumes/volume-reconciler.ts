@@ -146,6 +146,7 @@ export class VolumeReconciler implements AsyncDisposable {
     // An instance that no longer has a record for its own volume is being stopped, and nothing can take that over.
     if (volume === undefined && path.isAlive() && path.isMounted()) return WAIT_MS.mounted;
     await this.owned.abort(volume);
+    if (volume?.awaitsBackup) return WAIT_MS.unused;
     // An outdated copy is worth keeping until the volume has all the copies that it should.
     if (volume !== undefined && volume.replicas > 1 && (volume.replica?.state ?? "behind") === "behind")
       return WAIT_MS.unused;

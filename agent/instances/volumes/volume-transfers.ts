@@ -20,7 +20,7 @@ const CLEANUP_MS_MAX = 600_000;
 const TRANSFERS_MAX = 8;
 const ERROR_CHARS_MAX = 2000;
 
-const MOUNT_PATH = "/mnt/volume";
+export const MOUNT_PATH = "/mnt/volume";
 /** An import is unpacked here first, so that an incomplete archive changes nothing. */
 const STAGING = ".muster-import";
 const FILES = `find . -mindepth 1 -maxdepth 1 ! -name ${STAGING}`;
@@ -113,17 +113,27 @@ export class VolumeTransfers implements AsyncDisposable {
       const why = source.whyWithdrawn();
       if (why !== null) stop.abort(new Error(why));
     });
-    const deadlineMs = clock.monotonicMs() + READY_MS_MAX;
-    let device: string | null;
-    while ((device = source.attach()) === null) {
-      if (clock.monotonicMs() > deadlineMs) throw new Error("the volume was not ready within a minute");
-      await clock.sleep(POLL_MS, stop.signal);
-    }
+    const device = await untilServed(clock, () => source.attach(), stop.signal);
     await shells.run([{ device, path: MOUNT_PATH, isOwn: false, isReadOnly: kind === "export" }], (start) =>
       kind === "export"
         ? runScript(start, SCRIPTS.pack, stop.signal, transfer.client)
         : fill(start, transfer),
     );
+  }
+}
+
+/** Returns a volume's device once `attach` does. */
+export async function untilServed(
+  clock: Clock,
+  attach: TransferSource["attach"],
+  signal: AbortSignal,
+): Promise<string> {
+  const deadlineMs = clock.monotonicMs() + READY_MS_MAX;
+  for (;;) {
+    const device = attach();
+    if (device !== null) return device;
+    if (clock.monotonicMs() > deadlineMs) throw new Error("the volume was not ready within a minute");
+    await clock.sleep(POLL_MS, signal);
   }
 }
 

@@ -1,8 +1,9 @@
-import type { VolumeSpec } from "#shared/contract/manifest-volumes.ts";
+import type { NamedVolumeSpec } from "#shared/contract/manifest-volumes.ts";
 import type { Manifest } from "#shared/contract/manifest.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { pinImage } from "#shared/instances/image-offers.ts";
 import { constraintsOf, planOnLeader } from "#shared/instances/leader-placement-steps.ts";
+import { deleteVolume } from "#shared/instances/volumes/backup-plans.ts";
 import { creationSteps } from "#shared/instances/volumes/creation-plans.ts";
 import { placeVolumes } from "#shared/instances/volumes/placement.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -20,9 +21,11 @@ import {
   type Section,
 } from "#shared/manifest/section.ts";
 import { describeVolume, parseVolume, requireNoShrinking } from "#shared/manifest/volume-spec.ts";
+import { DAILY_H } from "#shared/model/instance-backups.ts";
 import { VOLUME_MIB_MAX, VOLUME_MIB_MIN, type OwnVolume } from "#shared/model/volume-mounts.ts";
 import { findGroup, findHost } from "./cluster-and-hosts.ts";
 import { hasVolumeRecords } from "#shared/registry/level-6/readers.ts";
+import { backupIntervalOfVolume } from "#shared/registry/queries/backup-intervals.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import { reservedMibOf } from "#shared/registry/queries/instance-volumes.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
@@ -41,16 +44,22 @@ const KIND = "volume";
 type Settings = Pick<Volume, "size" | "grows" | "replicas">;
 interface Listed extends Settings {
   readonly name: string;
+  readonly backup_interval_h: number;
 }
 
-const shown = ({ size, grows, replicas }: Settings) => ({ size: formatSize(size), grow: grows, replicas });
+const shown = ({ size, grows, replicas }: Settings, hours: number) => ({
+  size: formatSize(size),
+  grow: grows,
+  replicas,
+  backup_interval_h: hours,
+});
 const asOwn = ({ size, grows, replicas }: Settings): OwnVolume => ({
   size,
   ...(grows && { grows }),
   ...(replicas === 1 && { replicas }),
 });
 
-function defineVolume(draft: Draft, name: string, spec: VolumeSpec | null): Listed {
+function defineVolume(draft: Draft, name: string, spec: NamedVolumeSpec | null): Listed {
   const [volume, path] = [parseVolume(spec ?? {}), ["volumes", name, "size"]];
   const before = volumeNamed(draft.state, name)?.size ?? 0;
   if (volume.size < VOLUME_MIB_MIN || volume.size > VOLUME_MIB_MAX)
@@ -61,17 +70,21 @@ function defineVolume(draft: Draft, name: string, spec: VolumeSpec | null): List
     size: Math.max(volume.size, before),
     grows: volume.grows ?? false,
     replicas: volume.replicas ?? 2,
+    backup_interval_h: spec?.backup_interval_h ?? DAILY_H,
   };
 }
 
-function planChange(draft: Draft, existing: Volume, { name, size, grows, replicas }: Listed): void {
-  const fields = diff(shown(existing), shown({ size, grows, replicas }));
+function planChange(draft: Draft, existing: Volume, listed: Listed): void {
+  const { name, size, ...settings } = listed;
+  const fields = diff(
+    shown(existing, backupIntervalOfVolume(existing)),
+    shown(listed, listed.backup_interval_h),
+  );
   // A volume that grows by itself may do so before the job runs.
   const change = {
     type: "volume.change",
     id: existing.id,
-    grows,
-    replicas,
+    ...settings,
     ...(size > existing.size && { size }),
   } as const;
   if (fields.length > 0)
@@ -175,7 +188,7 @@ function* applyVolumes(draft: Draft, manifest: Manifest): Steps<void> {
     if (host !== null) {
       for (const { uuid } of linked.instances) bringInstance(draft, uuid, host);
       for (const { name, ...settings } of created) {
-        const fields = diff(null, shown(settings));
+        const fields = diff(null, shown(settings, settings.backup_interval_h));
         const steps = creationSteps({
           type: "volume.create",
           id: draft.options.newUuid(),
@@ -190,17 +203,22 @@ function* applyVolumes(draft: Draft, manifest: Manifest): Steps<void> {
   }
 }
 
+function describeNamed(volume: Volume): NamedVolumeSpec {
+  const hours = backupIntervalOfVolume(volume);
+  return { ...describeVolume(asOwn(volume)), ...(hours !== DAILY_H && { backup_interval_h: hours }) };
+}
+
 export const volumesSection: Section = {
   key: "volumes",
-  export: ({ view }) =>
-    sortedMap(namedVolumes(view.registry).map((one) => [one.name, describeVolume(asOwn(one))])),
+  export: ({ view }) => sortedMap(namedVolumes(view.registry).map((one) => [one.name, describeNamed(one)])),
   apply: applyVolumes,
   *prune(draft, { volumes = {} }) {
     const listed = new Set(Object.keys(volumes).map((name) => name.toLowerCase()));
-    for (const { id, name } of namedVolumes(draft.state)) {
+    for (const volume of namedVolumes(draft.state)) {
+      const { name } = volume;
       if (listed.has(name.toLowerCase())) continue;
-      const steps = stepsOf([{ type: "volume.delete", id }]);
-      yield draft.add({ action: "delete", kind: KIND, name, fields: [], path: ["volumes"], steps });
+      const { steps, locks } = deleteVolume(draft.view, volume);
+      yield draft.add({ action: "delete", kind: KIND, name, fields: [], path: ["volumes"], steps, locks });
     }
   },
 };

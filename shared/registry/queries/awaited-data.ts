@@ -54,10 +54,12 @@ export function awaitsDisks({ members }: State, instance: Instance): boolean {
   return instance.made && !holders.some((peer) => members.get(peer ?? "")?.failedAt === null);
 }
 
-/** A recovery marks every replica as behind, so a named volume is back only with its owner. */
+/** A recovery marks every replica as behind, so a named volume is back only with its owner, or after its restore. */
 function awaitedVolumes(state: State, { mounts }: Instance): string[] {
   return volumesIn(state, mounts)
-    .filter(({ made, host }) => made && state.members.get(host)?.failedAt !== null)
+    .filter(
+      ({ made, host, awaitsBackup }) => awaitsBackup ?? (made && state.members.get(host)?.failedAt !== null),
+    )
     .map(({ name }) => `the volume ${name}`);
 }
 

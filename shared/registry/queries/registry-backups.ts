@@ -28,6 +28,7 @@ const NEEDED_FOR_RECOVERY: readonly Topic[] = [
   "configVersions",
   "masters",
   "instances",
+  "volumes",
   "profiles",
   SCALING_GROUPS_TOPIC,
   "tasks",
@@ -55,10 +56,10 @@ export function isRegistryBackupDue(
 
 /** Whether the cluster has anything that its hosts' loss would destroy. */
 export function hasData(state: State): boolean {
-  const { images, secrets, instances } = state;
+  const { images, secrets, instances, volumes } = state;
   return (
     hasDatabases(state) ||
-    images.size + secrets.size > 0 ||
+    images.size + secrets.size + volumes.size > 0 ||
     instances.values().some(({ disks }) => disks.length > 0)
   );
 }

@@ -1,6 +1,7 @@
 import { Value } from "typebox/value";
 
 import { byText } from "#shared/lib/canonical-json.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { isRecord } from "#shared/lib/json.ts";
 import { VolumeUses } from "#shared/model/volume-mounts.ts";
 import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
@@ -30,4 +31,11 @@ export function workloadsUsing(state: State, volume: Volume): string[] {
   );
   const others = [...groups, ...tasksUsing(state, volume)].map(({ name }) => name);
   return [...new Set([...ofInstances, ...others])].toSorted(byText);
+}
+
+/** Returns why a volume cannot be deleted, or null if it can. */
+export function whyUndeletable(state: State, volume: Volume): string | null {
+  const workloads = workloadsUsing(state, volume);
+  const users = workloads.length > 0 ? workloads : usersOf(state, volume).map(({ name }) => name);
+  return users.length > 0 ? `it is mounted by ${formatNameList(users)}` : null;
 }

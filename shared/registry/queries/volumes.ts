@@ -136,11 +136,34 @@ export function standbyOf(set: VolumeSet): MemberId | null {
   return peer === undefined || lackingOn(set, peer) !== undefined ? null : peer;
 }
 
+/** Whether a host has a complete replica of a volume, even an outdated one. */
+export const hasCopyOn = ({ replica }: Volume, peer: MemberId): boolean =>
+  replica?.host === peer && replica.madeAt === undefined;
+
+/** Whether a volume would need a restore if its set went to another host now. */
+export const isLostOn = (volume: Volume, peer: MemberId): boolean =>
+  isLackingOn(volume, peer) && !hasCopyOn(volume, peer);
+
+/** Returns the member that has a complete replica of any of a set's volumes, or null. */
+export function survivorOf({ members }: Pick<RegistryState, "members">, set: VolumeSet): MemberId | null {
+  const holders = set.volumes.flatMap(({ replica }) =>
+    replica && replica.madeAt === undefined ? replica.host : [],
+  );
+  return holders.find((peer) => members.has(peer)) ?? null;
+}
+
+/** Whether every host that had a volume's files has left the cluster, or their restore on another is unfinished. */
+export function isVolumeLost(state: State & Pick<RegistryState, "members">, volume: Volume): boolean {
+  if (volume.awaitsBackup) return true;
+  if (state.members.has(volume.host)) return false;
+  return isLostOn(volume, survivorOf(state, volumeSetOf(state, volume)) ?? "");
+}
+
 /** Returns the member that has a complete replica of all of a set's volumes, even an outdated one, or null. */
 export function lastCopyHostOf({ members }: Pick<RegistryState, "members">, set: VolumeSet): MemberId | null {
   const made = set.volumes.filter((one) => one.made);
   const peer = made[0]?.replica?.host ?? "";
-  const isComplete = made.every(({ replica }) => replica?.host === peer && replica.madeAt === undefined);
+  const isComplete = made.every((one) => hasCopyOn(one, peer));
   return isComplete && members.has(peer) ? peer : null;
 }
 

@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { VolumeName } from "#shared/model/volume-mounts.ts";
 import { Replica } from "./replica.ts";
@@ -29,6 +30,10 @@ export const Volume = Type.Object({
   /** Whether its file system was created. If so, a missing copy counts as lost, and is not created again. */
   made: Type.Boolean(),
   replica: Type.Optional(Replica),
+  /** Hours between a named volume's scheduled backups, or 0 if it needs none. Daily if absent. */
+  backupIntervalH: Type.Optional(BackupInterval),
+  /** Set from the loss of a named volume's copies until its restore. Nothing can mount it meanwhile. */
+  awaitsBackup: Type.Optional(Type.Literal(true)),
   createdAt: Timestamp,
 });
 export type Volume = Readonly<Static<typeof Volume>>;

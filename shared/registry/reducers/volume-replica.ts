@@ -3,7 +3,15 @@ import { Type } from "typebox";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { isLackingOn, labelOf, volumeSetOf, type VolumeSet } from "#shared/registry/queries/volumes.ts";
+import {
+  hasCopyOn,
+  isLackingOn,
+  isLostOn,
+  labelOf,
+  volumeSetOf,
+  type VolumeSet,
+} from "#shared/registry/queries/volumes.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Replica } from "#shared/registry/records/replica.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
@@ -70,8 +78,15 @@ const move = rule(MOVE, (state, { id, to, term }, entry) => {
   const next = to === existing.host ? null : to;
   const hostError = next === null ? null : checkHostInService(state, labelOf(state, existing), next);
   if (hostError !== null) return hostError;
+  const { volumes } = volumeSetOf(state, existing);
+  const lost = next === null ? undefined : volumes.find(({ awaitsBackup }) => awaitsBackup);
+  if (lost !== undefined)
+    return refuse("change_refused", {
+      what: `move the volume ${labelOf(state, existing)}`,
+      reason: `the volume ${labelOf(state, lost)} is lost; restore it first`,
+    });
   return done(
-    volumeSetOf(state, existing).volumes.flatMap((one) => {
+    volumes.flatMap((one) => {
       const needsReplica = next !== null && one.made && one.replica?.host !== next;
       return storeVolume(state, { ...one, next, ...(needsReplica && { replica: newReplica(next, entry) }) });
     }),
@@ -104,6 +119,29 @@ const switchOver = rule(
   },
 );
 
+/**
+ * Gives up a set's owner, and makes `to` the next one. The volumes of which that host has no complete replica wait for
+ * a restore. An instance with such a volume of its own is stopped until then.
+ */
+const abandon = rule({ id: Uuid, term: Count, to: Peer }, (state, { id, term, to }, entry) => {
+  const existing = state.volumes.get(id);
+  if (existing?.term !== term || existing.host === to || !state.members.has(to)) return staleVolume(id);
+  const set = volumeSetOf(state, existing);
+  const lost = set.volumes.filter((one) => isLostOn(one, to));
+  const isEmptied = (uuid: string): boolean => lost.some(({ of }) => of?.instance === uuid);
+  const volumes = set.volumes.flatMap((one): Volume | [] => {
+    const { replica: _incomplete, ...single } = one;
+    // An instance that gets new disks also gets new records for them.
+    if (one.of !== undefined) return isEmptied(one.of.instance) ? [] : one;
+    return lost.includes(one) ? { ...single, awaitsBackup: true } : one;
+  });
+  const users = set.users.map((one): Instance => {
+    const { awaitsBackup = one.wanted } = one;
+    return isEmptied(one.uuid) ? { ...one, wanted: "down", awaitsBackup, installed: entry.index } : one;
+  });
+  return done(reassignSet(state, { ...set, volumes, users }, { to, rebuilds: true }, entry));
+});
+
 export const volumeReplicaRules = {
   "volume.mirror": mirror,
   "volume.behind": behind,
@@ -111,12 +149,12 @@ export const volumeReplicaRules = {
   "volume.resume": resume,
   "volume.move": move,
   "volume.switch": switchOver,
+  "volume.abandon": abandon,
 };
 
 function whyNoTakeover(volume: Volume, to: MemberId, force: boolean): string | null {
-  const { replica } = volume;
   if (!isLackingOn(volume, to)) return null;
-  if (replica?.host !== to || replica.madeAt !== undefined) return "has no complete replica";
+  if (!hasCopyOn(volume, to)) return "has no complete replica";
   return force ? null : "has only an outdated replica";
 }
 

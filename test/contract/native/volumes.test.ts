@@ -127,6 +127,30 @@ test("a volume only grows, and its deletion needs force", async () => {
   expect(await volumes()).toContain("no volumes");
 });
 
+test("a manifest sets a volume's backup interval, and the default returns without it", async () => {
+  const intervals = async () => (await cluster.send("GET", "backup-coverage")).json().data;
+  await cluster.apply({
+    volumes: { uploads: { size: "1G", backup_interval_h: 0 }, logs: { size: "1G", backup_interval_h: 6 } },
+  });
+  expect(await intervals()).toMatchObject([
+    { kind: "volume", name: "logs", interval_h: 6, needs_backup: true, newest: null },
+    { kind: "volume", name: "uploads", interval_h: null, needs_backup: false },
+  ]);
+  await cluster.apply({ volumes: { uploads: { size: "1G" } } });
+  expect((await cluster.export())["volumes"]).toEqual({
+    logs: { size: "1G", backup_interval_h: 6 },
+    uploads: { size: "1G" },
+  });
+  expect(await volumes("show", "uploads")).toContain("every 24 h");
+});
+
+test("a restore needs a backup or --empty, and a confirmation", async () => {
+  await expect(volumes("restore", "uploads", "--force")).rejects.toThrow("uploads has no backup");
+  await expect(volumes("restore", "uploads", "--empty")).rejects.toThrow("--force");
+  await expect(volumes("restore", "uploads", "--empty", "--dry-run")).rejects.toThrow("loses all its files");
+  expect(await volumes("restore", "uploads", "--empty", "--force")).toContain("emptied uploads");
+});
+
 test.each([
   [{ name: "1st" }, "beginning with a letter"],
   [{ name: "Uploads" }, "it exists already"],

@@ -278,6 +278,8 @@ describe("a dry run", () => {
       "tasks delete",
       "volumes move",
       "volumes import",
+      "volumes restore",
+      "volumes delete-backup",
       "sharding drain",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);

@@ -42,6 +42,7 @@ const OPERATOR_ROUTES = [
   "POST /muster/v1/instances/:instance/start",
   "POST /muster/v1/instances/:instance/stop",
   "POST /muster/v1/volumes/:volume/move",
+  "POST /muster/v1/volumes/:volume/snapshot",
   "POST /api/v1/replicaset/:replicaset/master",
   "PUT /2/instances/:instance/startup",
   "PUT /2/instances/:instance/shutdown",

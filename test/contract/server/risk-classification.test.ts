@@ -20,7 +20,7 @@ const HARMLESS = [
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
      POST /authority/renewal, DELETE /authority/renewal,
      PATCH /authority, DELETE /jobs/:id, POST /databases, POST /databases/:node/backup,
-     POST /instances/:instance/snapshot,
+     POST /instances/:instance/snapshot, POST /volumes/:volume/snapshot,
      POST /databases/:node/export, POST /databases/sets/:set/logins,
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
      POST /session, DELETE /session, PUT /live/:id, POST /restart, POST /hosts/:name/restart-outdated,

@@ -1097,6 +1097,7 @@ export class RegistryOracle {
       case "volume.resume":
       case "volume.move":
       case "volume.switch":
+      case "volume.abandon":
         throw new Error("it is checked in volumes.test.ts");
       case "rehearsal.start":
         throw new Error("it is checked in held-workloads.test.ts");

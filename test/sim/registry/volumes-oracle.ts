@@ -17,6 +17,7 @@ export interface VolumeModel {
   next: string | null;
   term: number;
   made: boolean;
+  isLost: boolean;
   copy: Copy | null;
 }
 
@@ -59,7 +60,17 @@ export class VolumesOracle {
       const { id, size, replicas, host } = command;
       if (known !== undefined) return REFUSED;
       if (!this.#hosts.includes(host)) return "member_not_found";
-      this.volumes.push({ id, size, replicas, host, next: null, term: index, made: false, copy: null });
+      this.volumes.push({
+        id,
+        size,
+        replicas,
+        host,
+        next: null,
+        term: index,
+        made: false,
+        isLost: false,
+        copy: null,
+      });
       return null;
     }
     if (known === undefined) {
@@ -76,7 +87,7 @@ export class VolumesOracle {
         [known.size, known.replicas] = [command.size ?? known.size, command.replicas ?? known.replicas];
         return null;
       case "volume.made":
-        known.made = true;
+        [known.made, known.isLost] = [true, false];
         return null;
       case "volume.delete":
         if (this.users.some(({ mounts }) => mounts.includes(known.id))) return REFUSED;
@@ -101,11 +112,26 @@ export class VolumesOracle {
         return this.#move(known, command.to === known.host ? null : command.to, index);
       case "volume.switch":
         return this.#switch(known, command, index);
+      case "volume.abandon":
+        return this.#abandon(known, command.to, index);
     }
+  }
+
+  #abandon(known: VolumeModel, to: string, index: number): string | null {
+    const [set, former] = [this.#linkedTo(known), known.host];
+    if (to === former || !this.#hosts.includes(to)) return REFUSED;
+    for (const one of set) {
+      const isLost = one.made && (one.copy?.host !== to || one.copy.isNew);
+      one.copy = isLost || one.copy === null ? null : emptyCopy(former, index);
+      [one.host, one.next, one.term, one.isLost] = [to, null, index, one.isLost || isLost];
+    }
+    for (const user of this.users) if (set.some(({ id }) => user.mounts.includes(id))) user.host = to;
+    return null;
   }
 
   #move(known: VolumeModel, to: string | null, index: number): string | null {
     if (to !== null && !this.#hosts.includes(to)) return "member_not_found";
+    if (to !== null && this.#linkedTo(known).some(({ isLost }) => isLost)) return REFUSED;
     for (const one of this.#linkedTo(known)) {
       one.next = to;
       if (to !== null && one.made && one.copy?.host !== to) one.copy = emptyCopy(to, index);

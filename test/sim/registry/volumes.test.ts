@@ -38,19 +38,34 @@ function randomCommand(prng: Prng, { volumes }: VolumesOracle): VolumeCommand {
     { type: "volume.resume", ...seen },
     { type: "volume.move", id, to: prng.chance(0.3) ? null : peer, ...(prng.chance(0.5) && { term }) },
     { type: "volume.switch", id, term, to, force: prng.chance(0.3), rebuilds: prng.chance(0.2) },
+    prng.chance(0.3)
+      ? { type: "volume.abandon", id, term, to }
+      : { type: "volume.made", id, host: seen.host },
   ]);
 }
 
 function modelsOf(state: RegistryState): VolumeModel[] {
-  return [...state.volumes.values()].map(({ id, size, replicas, host, next, term, made, replica }) => {
-    const copy = replica && {
-      host: replica.host,
-      state: replica.state,
-      epoch: replica.epoch,
-      isNew: replica.madeAt !== undefined,
-    };
-    return { id, size, replicas, host, next, term, made, copy: copy ?? null };
-  });
+  return [...state.volumes.values()].map(
+    ({ id, size, replicas, host, next, term, made, awaitsBackup, replica }) => {
+      const copy = replica && {
+        host: replica.host,
+        state: replica.state,
+        epoch: replica.epoch,
+        isNew: replica.madeAt !== undefined,
+      };
+      return {
+        id,
+        size,
+        replicas,
+        host,
+        next,
+        term,
+        made,
+        isLost: awaitsBackup === true,
+        copy: copy ?? null,
+      };
+    },
+  );
 }
 
 const simulate = oncePerSeed((seed) => {
@@ -85,7 +100,7 @@ test.each(seeds)("volumes match the oracle (SIM_SEED=%i)", (seed) => simulate(se
 
 test.skipIf(seeds.length < 10)("the seeds apply and refuse every command", async () => {
   for (const seed of seeds) await simulate(seed);
-  const verbs = "create change made delete mirror behind caught_up resume move switch".split(" ");
+  const verbs = "create change made delete mirror behind caught_up resume move switch abandon".split(" ");
   const expected = verbs.flatMap((verb) => [
     `volume.${verb} done`,
     `volume.${verb} ${verb === "move" ? "not_found" : "change_refused"}`,

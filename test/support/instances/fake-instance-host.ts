@@ -15,6 +15,8 @@ import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { AWAIT_BALANCERS_TASK } from "#shared/scaling-groups/balancer-wait.ts";
 import { AWAIT_EXIT_TASK, AWAIT_REFERENCES_TASK } from "#shared/instances/before-release-plans.ts";
+import { SNAPSHOT_TASK } from "#shared/instances/backup-plans.ts";
+import { RESTORE_VOLUME_TASK } from "#shared/instances/volumes/backup-plans.ts";
 import { MAKE_VOLUME_TASK } from "#shared/instances/volumes/creation-plans.ts";
 import { PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { nextImageOf } from "#shared/scaling-groups/next-image.ts";
@@ -41,6 +43,8 @@ const TRIVIAL_TASKS = [
   AWAIT_EXIT_TASK,
   AWAIT_BALANCERS_TASK,
   MAKE_VOLUME_TASK,
+  SNAPSHOT_TASK,
+  RESTORE_VOLUME_TASK,
 ];
 
 /** A fake host whose instances reach their desired state instantly, without running anything. */

@@ -55,7 +55,7 @@ function viewOf(hosts: Hosts) {
   return { registry: log.state, membership: { view } };
 }
 
-function issuesWith(hosts: Hosts = {}, kinds = /^volume_/, quorum = true) {
+function issuesWith(hosts: Hosts = {}, kinds = /^volume_/, quorum = true, nowMs = 1e6) {
   const consensus = {
     quorum,
     electing: false,
@@ -64,7 +64,7 @@ function issuesWith(hosts: Hosts = {}, kinds = /^volume_/, quorum = true) {
     missing: [],
     config: { voters: PEERS },
   };
-  const context = { ...viewOf(hosts), consensus, now: epochMs(1e6), self: C, uptimeMs: 1e6, split: null };
+  const context = { ...viewOf(hosts), consensus, now: epochMs(nowMs), self: C, uptimeMs: 1e6, split: null };
   return issuesOf(context).filter(({ kind }) => kinds.test(kind));
 }
 
@@ -100,6 +100,13 @@ describe("status", () => {
     ],
     ["cannot be served", SYNCED, { [A]: { report: { why: "its file is lost" } } }, "faulty", "journalctl"],
     ["is nearly full", SYNCED, { [A]: { report: { usedMib: 900 } } }, "filling", "volumes grow data"],
+    [
+      "fails to be backed up",
+      SYNCED,
+      { [A]: { report: { backupError: "denied" } } },
+      "backup_failed",
+      "volumes backups",
+    ],
     ["is half full", SYNCED, { [A]: { report: { usedMib: 512 } } }, null],
     ["has a standby without memory", SYNCED, { [B]: { memory: 100 } }, "standby_short", "muster instances"],
     ["is stranded", BEHIND, { [A]: { isDown: true } }, "unavailable", "systemctl"],
@@ -125,8 +132,27 @@ describe("status", () => {
         advisory: true,
         summary: "Volumes one, two have only one current copy: the cluster has only one host",
       },
-      { advisory: true, summary: "Named volumes have no backups: cache, one, two" },
     ]);
+  });
+
+  test.each([
+    [47, 24, []],
+    [
+      49,
+      24,
+      [
+        {
+          summary: "There is no recent backup of the volume data",
+          remedy: containing("volumes snapshot data"),
+        },
+      ],
+    ],
+    [49, 0, []],
+  ])("of a backup that is %i hours old, at an interval of %i", (hours, interval, expected) => {
+    addData(SYNCED);
+    log.must({ type: "volume.change", id: "v-data", backup_interval_h: interval });
+    const hosts = { [A]: { report: { newestBackupAt: 0 } } };
+    expect(issuesWith(hosts, /^disks_/, true, hours * 3_600_000)).toMatchObject(expected);
   });
 
   test("lists the volume of a container that also has disks", () => {
@@ -146,7 +172,7 @@ describe("status", () => {
   });
 
   test.each<[string, (replica?: ReplicaSpec) => void, ReplicaSpec, string[]]>([
-    ["a named volume", addData, NEW, ["muster volumes delete data --force", "muster volumes"]],
+    ["a named volume", addData, NEW, ["muster volumes restore data --force", "muster volumes"]],
     ["an own volume", addOwn, NEW, ["muster instances restore app1 --force"]],
     [
       "an own volume with a replica",

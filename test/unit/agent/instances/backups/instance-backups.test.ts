@@ -14,6 +14,7 @@ import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
+import { addVolume } from "#test/support/instances/volume-records.ts";
 import { PauseTooLong } from "#agent/instances/drivers/write-pause.ts";
 import { SnapshotInterrupted } from "#agent/instances/drivers/snapshot-interrupted.ts";
 
@@ -47,7 +48,7 @@ async function startSchedule(deps: ReturnType<typeof setUp>, newestMs: number | 
     finalErrorOf: () => undefined,
     isPaused: () => false,
     prune: async () => undefined,
-    backUp: async ({ uuid }) => {
+    backUp: async (uuid) => {
       attempts.push(`${uuid} ${Math.floor((deps.clock.now() - startMs) / MINUTE)}`);
       const error = errors.shift();
       if (error !== undefined) throw error;
@@ -64,6 +65,16 @@ test("a host backs up its own VMs at their interval, counted from the newest sto
   const { attempts } = await startSchedule(deps, deps.clock.now() - HOUR);
   await deps.clock.advance(4 * HOUR);
   expect(attempts).toEqual(["i-1 60", "i-1 180"]);
+});
+
+test("a host backs up the named volumes that it owns daily, and not those whose replica it keeps", async () => {
+  const [deps, log] = [setUp(), withHosts(2)];
+  addVolume(log, "owned", { replica: ["peer-2", "mirrored"] });
+  addVolume(log, "replicated", { host: "peer-2", replica: ["peer-1", "mirrored"] });
+  deps.registry.replace(log.state);
+  const { attempts } = await startSchedule(deps, deps.clock.now() - 23 * HOUR);
+  await deps.clock.advance(2 * HOUR);
+  expect(attempts).toEqual(["v-owned 60"]);
 });
 
 test("a failed backup is reported and repeated after 15 minutes, an interrupted one at once and silently", async () => {
