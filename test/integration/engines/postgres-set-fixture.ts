@@ -52,6 +52,7 @@ export class PostgresSet implements AsyncDisposable {
         master,
         peers,
         epoch: { term: this.term },
+        timeline: this.term,
         ...this.tls,
         ...(this.durability === "safe" && { promise: "safe" }),
       },

@@ -149,7 +149,10 @@ export class Following {
     };
     const stalls = this.#stalls;
     this.#stalls = 0;
-    if (wal === null || server === null || isStreamingFrom(snapshot, primary.address)) return note(null);
+    if (wal === null || server === null) return note(null);
+    // Until it has fetched the primary's history, a diverged standby seems to stream too, on its own timeline.
+    const knowsTimeline = wal.target >= (desired.replicaSet?.timeline ?? 0);
+    if (knowsTimeline && isStreamingFrom(snapshot, primary.address)) return note(null);
     const peer = await this.#replica.control.inspectPeer(primary.address, desired).catch(errorMessage);
     if (typeof peer === "string") return note(peer);
     if (peer.isInRecovery) return note("the primary does not accept writes yet");
