@@ -43,6 +43,7 @@ fillVolume() {
 		chmod "$mode" "$partial"
 		sync --file-system "$partial"
 		mv "$partial" "$complete"
+		sync "$1"
 	fi
 	if [ ! -e "$data" ]; then
 		mv "$complete" "$data"
