@@ -66,6 +66,7 @@ import type { HostVolumes } from "./volumes/host-volumes.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const CATCH_UP_TIMEOUT_MS = 1000;
+const FILL_POLL_MS = 100;
 /** A clean exit after less than this counts as a crash, such as that of a program that only prints its usage. */
 const CLEAN_RUN_MS_MIN = 1000;
 
@@ -287,7 +288,9 @@ export class ReconcileSteps {
       const waitMs = this.#retryMs - nowMs;
       const why = exitReasonOf(this.lastExit ?? this.#toExitReport(status));
       if (waitMs > 0 && this.#crashCount === 0) return { ...RECONCILE_AGAIN, waitMs };
-      if (waitMs > 0) return { state: "failed", why, hasRun: true, settled: true, waitMs };
+      // A container that ends while its volume is filled has not started its program.
+      const hasRun = instance.unfilled === undefined;
+      if (waitMs > 0) return { state: "failed", why, hasRun, settled: true, waitMs };
     }
     return this.#start(instance, driver, signal);
   }
@@ -402,7 +405,7 @@ export class ReconcileSteps {
     // An earlier stop request applied to the previous process, not to the new one.
     this.#stoppingSinceMs = null;
     log.info({ name, system: image, ms: timings.phasesMs }, "started an instance");
-    return DISK_TEMPLATES[diskTemplate].isMirrored
+    return DISK_TEMPLATES[diskTemplate].isMirrored || current.unfilled !== undefined
       ? this.#reconcileRunning(current, driver, up)
       : runningOutcome(up);
   }
@@ -434,6 +437,11 @@ export class ReconcileSteps {
       } else await this.#unfence(instance);
       await this.#deps.primary.detachIfNeeded(instance);
       await this.#recordDisks(instance);
+      if (instance.unfilled !== undefined && status.run > instance.unfilled.since) {
+        if ((await driver.hasFilledVolumes?.(this.#uuid)) !== true)
+          return { ...outcome, settled: false, waitMs: FILL_POLL_MS };
+        await this.#record(instance, { type: "instance.change", uuid: this.#uuid, unfilled: [] });
+      }
       try {
         if (instance.migration !== undefined) return outcome;
         const confirm = (): Promise<void> => this.#requireCurrentDevices(instance);
@@ -496,15 +504,21 @@ export class ReconcileSteps {
 
   /** Records that the disks exist. The job that asked for them may have failed, or been canceled, before they did. */
   async #recordDisks(instance: Instance): Promise<void> {
-    if (!hasUnrecordedDisks(instance)) return;
+    if (hasUnrecordedDisks(instance))
+      await this.#record(instance, { type: "instance.made", uuid: this.#uuid });
+  }
+
+  /** Submits a command that holds only for this version of the instance. */
+  async #record(instance: Instance, command: Command): Promise<void> {
     if (this.#instance !== instance) throw new StaleRegistryError();
     const { registry } = this.#deps;
     const { uuid } = instance;
     const version = versionOf(registry.state, "instances", uuid);
-    const { result } = await registry.submit(
-      { type: "instance.made", uuid },
-      { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS, expect: { topic: "instances", id: uuid, version } },
-    );
+    const { result } = await registry.submit(command, {
+      by: "agent",
+      timeoutMs: QUORUM_TIMEOUT_MS,
+      expect: { topic: "instances", id: uuid, version },
+    });
     if (!result.ok) throw new StaleRegistryError();
   }
 

@@ -1,6 +1,7 @@
 import { Value } from "typebox/value";
 
 import { isWithin, MountPath } from "#shared/model/container-mounts.ts";
+import { SCRATCH } from "#shared/model/volume-mounts.ts";
 import { volumeUsesOf, withoutVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -32,11 +33,26 @@ export function uncoveredPaths(paths: readonly string[], volumes: object): reado
   );
 }
 
-/** Returns the paths that a container's image declares as a `VOLUME`, and that are neither scratch nor on a disk. */
+/** Returns the paths that a container's image declares as a `VOLUME`, whose files are neither scratch nor on a disk. */
 export function unbackedVolumesOf(
   registry: Images,
-  container: Pick<Instance, "system" | "disks" | "mounts" | "files">,
+  container: Pick<Instance, "system" | "disks" | "mounts" | "files" | "unfilled">,
 ): readonly string[] {
-  if (withoutVolumes(container.disks).length > 0) return [];
-  return uncoveredPaths(imageVolumesOf(registry, container.system, container.files), volumeUsesOf(container));
+  const { system: image, disks, files, unfilled } = container;
+  if (withoutVolumes(disks).length > 0) return [];
+  const uncovered = uncoveredPaths(imageVolumesOf(registry, image, files), volumeUsesOf(container));
+  return [...new Set([...uncovered, ...(unfilled?.paths ?? [])])];
+}
+
+/** Returns the `VOLUME`s of a container that a change puts on a volume. */
+export function newlyBackedVolumesOf(
+  registry: Images,
+  before: Instance,
+  after: Pick<Instance, "disks" | "mounts">,
+): readonly string[] {
+  const isBacked = (path: string, container: typeof after): boolean =>
+    Object.entries(volumeUsesOf(container)).some(([mount, use]) => use !== SCRATCH && isWithin(path, mount));
+  return imageVolumesOf(registry, before.system, before.files).filter(
+    (path) => isBacked(path, after) && !isBacked(path, before),
+  );
 }

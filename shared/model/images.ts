@@ -2,6 +2,8 @@ import { Type, type Static } from "typebox";
 
 import { InstanceKind } from "./instance-reports.ts";
 
+export const IMAGE_VOLUMES_MAX = 64;
+
 /** Root creates this file to let a host run images from the registry. */
 export const IMAGES_OPT_IN_FILE = "/etc/muster/allow-images";
 /** Where an instance finds the files of its image. The root helper has its own copy of this path. */
@@ -43,7 +45,10 @@ export const LAYERED_FIELDS = {
     Type.String({ pattern: "^[a-z0-9]{1,16}$", description: "a CPU architecture such as amd64 or arm64" }),
   ),
   volumes: Type.Optional(
-    Type.Array(Type.String({ maxLength: 512 }), { maxItems: 64, description: "The paths of its VOLUMEs." }),
+    Type.Array(Type.String({ maxLength: 512 }), {
+      maxItems: IMAGE_VOLUMES_MAX,
+      description: "The paths of its VOLUMEs.",
+    }),
   ),
 };
 

@@ -194,6 +194,8 @@ export interface Driver extends AsyncDisposable {
   ): Promise<void>;
   /** Adds a line to a stopped instance's output. The driver of programs also keeps that of VMs and containers. */
   appendOutput?(uuid: string, line: string): Promise<void>;
+  /** Returns whether a running container has got past the filling of its volumes, which `start` does not wait for. */
+  hasFilledVolumes?(uuid: string): Promise<boolean>;
   /** Makes an image ready on this host, so that a later `install` is quick. */
   prepareImage?(image: string, signal: AbortSignal): Promise<void>;
   /**

@@ -45,7 +45,7 @@ import { OPTION_NAMES, type Instance } from "#shared/registry/records/instance.t
 import type { RegistryState } from "#shared/registry/state.ts";
 import { lockOf } from "#shared/instances/job-steps.ts";
 import { keepsDataInVolumes } from "#shared/registry/queries/instance-volumes.ts";
-import { unbackedVolumesOf } from "#shared/instances/unbacked-volumes.ts";
+import { newlyBackedVolumesOf, unbackedVolumesOf } from "#shared/instances/unbacked-volumes.ts";
 import {
   addUnbackedLoss,
   COPY_FIRST,
@@ -120,11 +120,16 @@ export function planInstance(draft: Draft, name: string, spec: InstanceSpec): vo
   const locks = [lockOf(existing.uuid)];
   const steps = changeSteps(draft, existing, desired);
   const needsForce = needsReinstall(existing, desired) && !keepsDataInVolumes(existing);
-  if (needsReinstall(existing, desired)) {
-    const remedy = `To keep them, first apply it with its present image, ${existing.system}, and wait until it serves again: that start copies them into a volume.`;
-    addUnbackedLoss(draft, volumeChange, [existing], hasVolumeRecords(draft.state) ? remedy : COPY_FIRST);
-  }
+  if (needsReinstall(existing, desired))
+    addUnbackedLoss(draft, volumeChange, [existing], howToKeepFiles(draft, existing));
   draft.add({ ...change, action: "change", steps, locks, needsForce });
+}
+
+function howToKeepFiles({ state }: Draft, { name, system: image, unfilled }: Instance): string {
+  if (!hasVolumeRecords(state)) return COPY_FIRST;
+  return unfilled === undefined
+    ? `To keep them, first apply it with its present image, ${image}: that start copies them into a volume.`
+    : `Their copy into its new volume has not ended. To keep them, wait for that. If the copy was interrupted, start or restart ${name}.`;
 }
 
 /**
@@ -158,7 +163,10 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
   const reinstalls = needsReinstall(before, desired);
   const options = pickFields(to, OPTION_NAMES.filter(differs));
   const template = newTemplateOf(before, desired);
+  const isFilled = !reinstalls && hasVolumeRecords(view.registry);
+  const unfilled = isFilled ? newlyBackedVolumesOf(view.registry, before, desired) : [];
   const changes = {
+    ...(unfilled.length > 0 && { unfilled: [...new Set([...(before.unfilled?.paths ?? []), ...unfilled])] }),
     ...(template && { disk_template: template }),
     ...(!reinstalls && { system: image }),
     ...(differs("nics") && { nics }),

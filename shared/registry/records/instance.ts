@@ -174,6 +174,11 @@ export const Instance = Type.Object({
   ...INSTANCE_OPTIONS,
   /** An instance that mounts a named volume always has that volume's host. */
   mounts: Type.Optional(Mounts),
+  /**
+   * The `VOLUME`s whose files are still only in the container's root file system, although a volume is mounted there.
+   * A start that is requested after the log index `since` copies them.
+   */
+  unfilled: Type.Optional(Type.Object({ paths: Type.Array(Type.String()), since: Count })),
   /** Only a standalone instance has these two; a scaling group keeps its own. */
   health: Type.Optional(Health),
   https: Type.Optional(Https),

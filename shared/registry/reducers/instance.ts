@@ -43,8 +43,10 @@ import {
 } from "#shared/registry/queries/instance-volumes.ts";
 import { memoryOn } from "#shared/registry/queries/host-load.ts";
 import { whyInvalidVcpus } from "#shared/model/vcpus.ts";
+import { MountPath } from "#shared/model/container-mounts.ts";
 import { Health } from "#shared/model/health.ts";
 import { Https } from "#shared/model/https.ts";
+import { IMAGE_VOLUMES_MAX } from "#shared/model/images.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { validateSite } from "./site-rules.ts";
 import { storedBackupInterval } from "#shared/registry/queries/backup-intervals.ts";
@@ -189,13 +191,16 @@ const change = rule(
     disk_template: Type.Optional(Type.Enum(["diskless", "file"])),
     one_off_started: Type.Optional(Type.Literal(true)),
     awaits_data: Type.Optional(Type.Literal(false)),
+    /** The host empties this list once it has copied the files. */
+    unfilled: Type.Optional(Type.Array(MountPath, { maxItems: IMAGE_VOLUMES_MAX })),
   },
   (state, command, entry) => {
     const { uuid, auto_balance } = command;
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     const autoBalance = auto_balance ?? existing.autoBalance;
-    const { backupIntervalH: before, health: _health, https: _https, awaitsData, ...others } = existing;
+    const { backupIntervalH: before, health: _health, https: _https, awaitsData, ...kept } = existing;
+    const others = command.unfilled === undefined ? kept : withoutUnfilled(kept);
     const { health = existing.health, https = existing.https } = command;
     const { backup_interval_h: hours = before, disks: newDisks = existing.disks } = command;
     const backupIntervalH = storedBackupInterval(hours, newDisks.length > 0);
@@ -211,6 +216,7 @@ const change = rule(
       ...(backupIntervalH !== undefined && { backupIntervalH }),
       ...(command.one_off_started && { oneOffStarted: command.one_off_started }),
       ...(awaitsData && command.awaits_data !== false && { awaitsData }),
+      ...(command.unfilled?.[0] && { unfilled: { paths: command.unfilled, since: entry.index } }),
       ...(health && { health }),
       ...(https && { https }),
     };
@@ -307,7 +313,8 @@ const reinstall = rule(
       keepsData && (existing.disks.length > 1 || hasVolumes(existing)) ? {} : { made: false, source: null };
     const reinstalled = { installed: entry.index, ...emptied, ...replica };
     const { system: newImage = existing.system, params: newParams = existing.params } = changes;
-    return putInstance(state, { ...existing, system: newImage, params: newParams, ...reinstalled }, entry);
+    const others = withoutUnfilled(existing);
+    return putInstance(state, { ...others, system: newImage, params: newParams, ...reinstalled }, entry);
   },
 );
 
@@ -445,6 +452,10 @@ export function withoutMigration({
   reservedOn: _used,
   ...instance
 }: Instance): Instance {
+  return instance;
+}
+
+function withoutUnfilled({ unfilled: _ended, ...instance }: Instance): Instance {
   return instance;
 }
 

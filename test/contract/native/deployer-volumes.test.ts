@@ -100,6 +100,8 @@ test("an image's new VOLUME needs an administrator, unless the deployer calls it
   expect(await apply(withOwn(mounting("scratch"), release, WORKLOADS))).toBe("done");
 
   await cluster.apply(release, { force: true });
+  const { uuid } = instanceNamed(cluster.state, "worker") ?? expect.unreachable();
+  await cluster.api.registry.submit({ type: "instance.change", uuid, unfilled: [] }, { by: "agent" });
   const next = teamWith("images", "shop", container("d"), release);
   expect(await postAsCi(cluster, "manifest/apply", { manifest: next })).toBe("done");
 });

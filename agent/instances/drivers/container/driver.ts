@@ -160,6 +160,11 @@ export class ContainerDriver implements Driver {
     });
   }
 
+  /** container.sh opens the socket for further commands only once it has prepared the volumes. */
+  async hasFilledVolumes(uuid: string): Promise<boolean> {
+    return (await execSocket((await this.#stateFiles.require(uuid)).disks).stat()) !== null;
+  }
+
   /** Connects to the process that runs further commands in a container; see agent/privileged/exec.pl. */
   async connectForExec(uuid: string): Promise<Socket> {
     const socket = execSocket((await this.#stateFiles.require(uuid)).disks).connectSync();

@@ -107,6 +107,38 @@ test("an instance is reported while it waits for other instances to start", asyn
   expect(await settled()).toBe("up");
 });
 
+test("a start ends only when the container's files are in its new volume, and then records that", async () => {
+  const { registry, driver, uuid, submit, settled } = await startReconciler();
+  const unfilled = () => registry.state.instances.get(uuid)?.unfilled?.paths;
+  const hasFilledVolumes = vi.fn(async () => true);
+  Object.assign(driver, { hasFilledVolumes });
+  await settled();
+  // The process that runs has started without the volume.
+  await submit({ type: "instance.change", uuid, unfilled: ["/data"] });
+  expect([await settled(), unfilled()]).toEqual(["up", ["/data"]]);
+  hasFilledVolumes.mockResolvedValue(false);
+  await submit({ type: "instance.restart", uuid });
+  const atEnd = settled().then(unfilled);
+  await expect.poll(() => hasFilledVolumes.mock.calls.length).toBeGreaterThan(1);
+  expect(unfilled()).toEqual(["/data"]);
+  hasFilledVolumes.mockResolvedValue(true);
+  expect(await atEnd).toBeUndefined();
+});
+
+test("a start fails if the container ends before its files are in its new volume", async () => {
+  const runs: FakeRuns = new Map();
+  const { driver, uuid, submit, settled } = await startReconciler({ runs });
+  const hasFilledVolumes = async () => {
+    runs.set(uuid, { state: "ended", run: Infinity, well: false, why: "no space left" });
+    return false;
+  };
+  Object.assign(driver, { hasFilledVolumes });
+  await settled();
+  await submit({ type: "instance.change", uuid, unfilled: ["/data"] });
+  await submit({ type: "instance.restart", uuid });
+  await expect(settled()).rejects.toThrow("no space left");
+});
+
 describe("a delay of the host is no failure", () => {
   test.each([
     [new AppError("quorum_lost", { leader: null, missing: [] }), "starting"],

@@ -125,6 +125,24 @@ test("an instance with files at a VOLUME restarts on its present root, from whic
   expect(usesOf(plan(view, { instances: { db: { image: "box", state: "down" } } }))).toEqual({});
 });
 
+test.each([{}, { state: "down", volumes: { "/data": "1G" } }])(
+  "a new image needs force until the host has copied the files into the new volume: %j",
+  (fields) => {
+    const db = { instances: { db: { image: "db", ...fields } } };
+    const { view } = plan(
+      withUnbackedData(clusterWith({ ...image("a"), instances: { db: { image: "db" } } })),
+      db,
+    );
+    const next = { ...image("b", "/data"), ...db };
+    const forced = plan(view, next);
+    expect(forcedOf(forced)).toEqual([expect.stringMatching(/loses its files in \/data.*has not ended/)]);
+    expect(instanceOf(forced.state).unfilled).toBeUndefined();
+    const { unfilled: _copied, ...filled } = instanceOf(view.registry);
+    (view.registry as RegistryState).instances.set(filled.uuid, filled);
+    expect(forcedOf(plan(view, next))).toEqual([]);
+  },
+);
+
 test("a group with files at a VOLUME keeps its instances until its next release", () => {
   const view = withUnbackedData(clusterWith({ scaling_groups: { db: { image: "box" } } }));
   expect(plan(view, { scaling_groups: { db: { image: "box" } } }).stages).toEqual([]);

@@ -229,6 +229,7 @@ describe("agent metrics", () => {
       fenceWrites: "seal",
       finishMigration: "conclude",
       flush: "writeOut",
+      hasFilledVolumes: "hasFilledVolumes",
       hotPlug: "adjust",
       inspect: "see",
       prepareImage: "prepareImage",
