@@ -110,6 +110,7 @@ import { SCALING_GROUPS_TOPIC, GROUP_NODES_TOPIC } from "#shared/registry/tables
 import type { LeftoverPaths } from "#agent/ports/leftovers.ts";
 import type { ValueCipher } from "#shared/model/workload-values.ts";
 import type { Membership } from "#agent/ports/membership.ts";
+import type { Withdrawals } from "./balancers/withdrawals.ts";
 import { vmReplicas } from "./replication/vm-replicas.ts";
 import { HostVolumes, type VolumeUsers } from "./volumes/host-volumes.ts";
 
@@ -145,6 +146,8 @@ interface Deps extends Pick<StepDeps, "keepOutput"> {
   readonly images?: RegistryImages;
   readonly environment?: EnvironmentResolver;
   readonly network?: Pick<InstanceNetwork, "expose" | "permit">;
+  /** Omitted if there are no load balancers. */
+  readonly withdrawals?: Pick<Withdrawals, "afterRequests">;
 }
 
 interface Options {
@@ -305,7 +308,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const workloads = { driver, drivers: hostDrivers.drivers, storage: this.#storage, runExclusive };
     const { container } = hostDrivers.drivers;
     const users: VolumeUsers = {
-      hold: disks.hold,
+      hold: (uuid, signal) => {
+        const stop = () => this.hold(uuid, signal);
+        return deps.withdrawals?.afterRequests(uuid, signal, stop) ?? stop();
+      },
       wake: (uuid) => this.#wake(uuid),
       runExclusive,
       isRunning: (uuid) => runExclusive(uuid, async () => (await container.inspect(uuid)).state === "up"),

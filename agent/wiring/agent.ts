@@ -211,7 +211,7 @@ async function openContext(
 
 function buildHostShutdown(
   { clock, part }: WiringContext,
-  { replica, membership, mesh, openRequests }: ClusterComponents,
+  { replica, membership, mesh, withdrawals }: ClusterComponents,
   databases: Databases,
   instances: Pick<InstanceManager, "hold">,
 ): HostShutdown {
@@ -223,7 +223,7 @@ function buildHostShutdown(
     self: mesh.self,
     handOverPrimaries: (isStaying, signal) => databases.handOverPrimaries(isStaying, signal),
     stopInstance: (uuid, signal) => instances.hold(uuid, signal),
-    hasRequests: (group, node, isAsked) => openRequests.hasRequests(group, node, isAsked),
+    withdrawals,
   });
 }
 

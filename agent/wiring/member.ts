@@ -49,6 +49,7 @@ import type { LocalSettingsReport } from "#agent/ports/settings.ts";
 import type { EngineRelease } from "#shared/model/engine-status.ts";
 import type { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
+import { Withdrawals } from "#agent/instances/balancers/withdrawals.ts";
 import type { LocalBackupStore } from "#agent/ports/backup-store.ts";
 import { TaskController } from "#agent/controllers/tasks.ts";
 import { DatabaseDefaultsController } from "#agent/controllers/database-defaults.ts";
@@ -81,6 +82,7 @@ export interface MemberComponents {
   readonly cluster: Cluster;
   readonly split: SplitBrainTracker;
   readonly openRequests: OpenRequests;
+  readonly withdrawals: Withdrawals;
 }
 
 /** This host's current identity, as announced to the cluster. */
@@ -181,7 +183,14 @@ export function buildMemberComponents(
     clock,
     log: part("bootstrap"),
   });
-  return { membership, replica, cluster, split, openRequests };
+  const withdrawals = new Withdrawals({
+    registry: replica,
+    membership,
+    clock,
+    log: part("balancers"),
+    openRequests,
+  });
+  return { membership, replica, cluster, split, openRequests, withdrawals };
 }
 
 /** Wraps a controller to measure its runs and log its registry changes. */
@@ -347,7 +356,7 @@ export function publishHostState(
   const { clock, part, inventory, self, departure, declared = () => [] } = deps;
   const { services, instances, sentinel, proxy, installed, hostIssues, settings, backupStore, shutdown } =
     deps;
-  const { membership, replica } = components;
+  const { membership, replica, withdrawals } = components;
   const log = part("bootstrap");
   const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
   const stack = new AsyncDisposableStack();
@@ -371,7 +380,7 @@ export function publishHostState(
     const reports = instances?.reports();
     const optionalFields = {
       ...(services === undefined ? {} : { services: services.reports() }),
-      ...(reports && { instances: shutdown?.withdrawFrom(reports) ?? reports }),
+      ...(reports && { instances: withdrawals.withdrawFrom(reports) }),
       ...(shutdown?.notice && { shutdown: shutdown.notice }),
       ...(typeof sentinel?.address === "string" ? { sentinel: sentinel.address } : {}),
       ...(installed === undefined ? {} : { engines: installed.found, releases: installed.releases }),
@@ -392,7 +401,7 @@ export function publishHostState(
     updater.check();
   };
   publish();
-  for (const source of [services, instances, sentinel, proxy, hostIssues, settings, backupStore, shutdown])
+  for (const source of [services, instances, sentinel, proxy, hostIssues, settings, backupStore, withdrawals])
     if (source !== undefined) stack.use(source.onChange(publish));
   if (installed !== undefined) stack.use(installed.onChange(publishAndUpdate));
   stack.use(inventory.onChange(publishAndUpdate));

@@ -144,7 +144,7 @@ export async function openInstances(
   network: InstanceNetwork,
 ) {
   const { config, settings, clock, part, timings } = base;
-  const { replica, leaseManager, membership, mesh, logins } = cluster;
+  const { replica, leaseManager, membership, mesh, logins, withdrawals } = cluster;
   const common = { registry: replica, clock, log: part("instances"), transport: mesh, network };
   const ownAddress = (): string => replica.state.members.get(mesh.self)?.addr ?? "";
   const proxyAddress = (): string => proxyAddressOf(base, cluster);
@@ -161,6 +161,7 @@ export async function openInstances(
     keepOutput: (instance: Instance) => keptOutputs.keep(instance),
     membership,
     leaseManager,
+    withdrawals,
     timings,
     images,
     cipher: logins.cipher,

@@ -1,20 +1,12 @@
 import { raceAbort, raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { hasActiveSiblingElsewhere } from "#shared/scaling-groups/active-siblings.ts";
-import { updateTimingOf } from "#shared/scaling-groups/update-timing.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import {
-  SHUTDOWN_HANDOVER_MS_MAX,
-  SHUTDOWN_MS_MAX,
-  SHUTDOWN_SILENCE_MS_MAX,
-  SHUTDOWN_STOP_MS_MAX,
-} from "#shared/lib/limits.ts";
+import { SHUTDOWN_HANDOVER_MS_MAX, SHUTDOWN_MS_MAX, SHUTDOWN_STOP_MS_MAX } from "#shared/lib/limits.ts";
 import { instancesOn } from "#shared/registry/queries/host-load.ts";
 import { stopTimeoutOf } from "#shared/registry/queries/stop-timeouts.ts";
 import type { ShutdownNotice } from "#shared/model/shutdown-notice.ts";
-import type { HostInstances } from "#shared/model/instance-reports.ts";
-import type { ScalingGroup } from "#shared/registry/records/scaling-group.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import { isQuorumGone, switchVolumesOver, type SwitchoverDeps } from "./volume-switchover.ts";
 
@@ -25,12 +17,12 @@ interface Deps extends SwitchoverDeps {
   readonly registry: SwitchoverDeps["registry"] & Pick<Registry, "transferLeadership">;
   /** Resolves once this host's primaries have successors on hosts that stay, or cannot get any. */
   readonly handOverPrimaries: (isStaying: (peer: MemberId) => boolean, signal: AbortSignal) => Promise<void>;
-  /** Whether the load balancer of a host that `isAsked` may still have requests for a node. Never waits. */
-  readonly hasRequests: (
-    cluster: ScalingGroup,
-    node: GroupNode,
-    isAsked: (peer: MemberId) => boolean,
-  ) => boolean;
+  /** Takes instances out of the load balancers. Each withdrawal also publishes this host's report. */
+  readonly withdrawals: {
+    has(uuid: string): boolean;
+    withdraw(uuids: readonly string[]): unknown;
+    awaitRequests(nodes: readonly GroupNode[], signal: AbortSignal): Promise<void>;
+  };
 }
 
 /**
@@ -41,8 +33,6 @@ export class HostShutdown {
   /** Set from the start of the shutdown, for this host's report. */
   notice: ShutdownNotice | null = null;
   readonly #deps: Deps;
-  readonly #withdrawn = new Set<string>();
-  readonly #listeners = new Set<() => void>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -50,7 +40,7 @@ export class HostShutdown {
 
   /** Resolves when the host may go down, or its time limits have passed. Never rejects. */
   async prepare(notice: ShutdownNotice): Promise<void> {
-    const { clock, log, registry } = this.#deps;
+    const { clock, log, registry, withdrawals } = this.#deps;
     log.info({ ...notice }, "the host is shutting down; moving its roles and requests away");
     this.notice = notice;
     const startedMs = clock.monotonicMs();
@@ -63,7 +53,7 @@ export class HostShutdown {
         ),
       ]);
       // A group's last instances serve as long as possible, also the requests that the others finish.
-      const last = this.#ownNodes().filter(({ instance }) => !this.#withdrawn.has(instance));
+      const last = this.#ownNodes().filter(({ instance }) => !withdrawals.has(instance));
       await this.#drain(last, signal);
     });
     await this.#attempt("stop the instances", SHUTDOWN_STOP_MS_MAX, async (signal) => {
@@ -73,22 +63,6 @@ export class HostShutdown {
       await Promise.all([switching, this.#stopInstances(signal)]);
     });
     log.info({ ms: Math.round(clock.monotonicMs() - startedMs) }, "the host is ready to shut down");
-  }
-
-  /** Reports the withdrawn instances as `stopping`, which takes them out of the load balancers of every version. */
-  withdrawFrom(reports: HostInstances): HostInstances {
-    if (this.#withdrawn.size === 0) return reports;
-    const instances = reports.instances.map((one) =>
-      (one.state === "up" || one.isHeld) && this.#withdrawn.has(one.uuid)
-        ? { ...one, state: "stopping" as const }
-        : one,
-    );
-    return { ...reports, instances };
-  }
-
-  onChange(listener: () => void): Disposable {
-    this.#listeners.add(listener);
-    return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
   async #attempt(step: string, limitMs: number, work: (signal: AbortSignal) => Promise<void>): Promise<void> {
@@ -121,21 +95,10 @@ export class HostShutdown {
     }
   }
 
-  /** Takes nodes out of all load balancers, and waits for their requests as long as their groups allow. */
-  async #drain(nodes: readonly GroupNode[], signal: AbortSignal): Promise<void> {
-    const { registry, clock, log, hasRequests } = this.#deps;
-    for (const { instance } of nodes) this.#withdrawn.add(instance);
-    for (const listener of this.#listeners) listener();
-    const startedMs = clock.monotonicMs();
-    const isAwaited = (node: GroupNode): boolean => {
-      const group = registry.state.scalingGroups.get(node.cluster ?? "");
-      if (group === undefined || !hasRequests(group, node, (peer) => this.#isResponding(peer))) return false;
-      if (clock.monotonicMs() - startedMs < updateTimingOf(registry.state, group).drainS * 1000) return true;
-      log.warn({ instance: node.name }, "an instance still has requests at the end of its drain timeout");
-      return false;
-    };
-    for (let left = nodes.filter(isAwaited); left.length > 0; left = left.filter(isAwaited))
-      await clock.sleep(POLL_MS, signal);
+  #drain(nodes: readonly GroupNode[], signal: AbortSignal): Promise<void> {
+    const { withdrawals } = this.#deps;
+    withdrawals.withdraw(nodes.map(({ instance }) => instance));
+    return withdrawals.awaitRequests(nodes, signal);
   }
 
   /**
@@ -143,11 +106,11 @@ export class HostShutdown {
    * leases would end soon after the agent.
    */
   async #stopInstances(signal: AbortSignal): Promise<void> {
-    const { registry, self, stopInstance } = this.#deps;
+    const { registry, self, stopInstance, withdrawals } = this.#deps;
     const own = instancesOn(registry.state, self).instances.filter(
       (one) => one.host === self && stopTimeoutOf(registry.state, one) !== undefined,
     );
-    for (const { uuid } of own) this.#withdrawn.add(uuid);
+    withdrawals.withdraw(own.map(({ uuid }) => uuid));
     await Promise.allSettled(own.map(({ uuid }) => stopInstance(uuid, signal)));
   }
 
@@ -163,12 +126,5 @@ export class HostShutdown {
     const { registry, membership, self } = this.#deps;
     const report = liveReportOf({ registry: registry.state, membership }, peer);
     return peer !== self && report !== null && report.shutdown === undefined;
-  }
-
-  /** A host that is left alone never declares the others dead, so their silence must end the wait. */
-  #isResponding(peer: MemberId): boolean {
-    const { liveness, report, lastSeenMsAgo } = this.#deps.membership.view(peer);
-    if (liveness === "alive") return true;
-    return report?.shutdown === undefined && (lastSeenMsAgo ?? Infinity) < SHUTDOWN_SILENCE_MS_MAX;
   }
 }

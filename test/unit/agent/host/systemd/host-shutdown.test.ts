@@ -2,6 +2,7 @@ import { beforeEach, describe, expect, test } from "vitest";
 
 import { HostShutdown } from "#agent/host/systemd/host-shutdown.ts";
 import { OpenRequests } from "#agent/instances/balancers/open-requests.ts";
+import { Withdrawals } from "#agent/instances/balancers/withdrawals.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
 import { balancerSpecFor, type Backend } from "#shared/scaling-groups/balancer-backends.ts";
@@ -66,6 +67,24 @@ beforeEach(() => {
   membership.receive(reportOf(OTHER, { ...makeHostView({ balancer: "0.0.0.0" }).report }));
 });
 
+function openWithdrawals(): Withdrawals {
+  const request = async () => {
+    if (inProgress === null) throw new Error("no response");
+    return { index: state.index, backends: [...routed(), ...inProgress].map((one) => ({ ...one })) };
+  };
+  const deps = { registry: { state }, membership, clock, log };
+  const transport = { self: SELF, request, onRequest: () => undefined };
+  const withdrawals = new Withdrawals({ ...deps, openRequests: new OpenRequests({ ...deps, transport }) });
+  const instances = [...state.instances.values()]
+    .filter(({ host }) => host === SELF)
+    .map(({ uuid }) => ({ uuid, state: "up" as const, memory: 0, vcpus: 1, why: "" }));
+  const own = makeHostView({ instances }).report?.instances;
+  withdrawals.onChange(() =>
+    membership.publish(reportOf(SELF, { instances: own && withdrawals.withdrawFrom(own) })),
+  );
+  return withdrawals;
+}
+
 function beginShutdown(): void {
   const registry = {
     state,
@@ -79,12 +98,6 @@ function beginShutdown(): void {
       if (events.push("transfer") > 1) status = { ...status, role: "follower" };
     },
   };
-  const request = async () => {
-    if (inProgress === null) throw new Error("no response");
-    return { index: state.index, backends: [...routed(), ...inProgress].map((one) => ({ ...one })) };
-  };
-  const transport = { self: SELF, request, onRequest: () => undefined };
-  const requests = new OpenRequests({ transport, registry, membership, clock });
   const shutdown = new HostShutdown({
     stopInstance: (uuid) => {
       events.push(`stop ${uuid}`);
@@ -96,15 +109,8 @@ function beginShutdown(): void {
     log,
     self: SELF,
     handOverPrimaries: () => (events.push("primaries"), handover.promise),
-    hasRequests: (...question) => requests.hasRequests(...question),
+    withdrawals: openWithdrawals(),
   });
-  const instances = [...state.instances.values()]
-    .filter(({ host }) => host === SELF)
-    .map(({ uuid }) => ({ uuid, state: "up" as const, memory: 0, vcpus: 1, why: "" }));
-  const own = makeHostView({ instances }).report?.instances;
-  shutdown.onChange(() =>
-    membership.publish(reportOf(SELF, { instances: own && shutdown.withdrawFrom(own) })),
-  );
   void shutdown.prepare({ isReboot: true }).then(() => events.push("ready"));
 }
 
@@ -119,6 +125,18 @@ test("moves the leadership, then the primaries, and waits for those and for the 
   inProgress = [];
   await pass(1000);
   expect([events.at(-1), log.lines.filter(({ level }) => level === "warn")]).toEqual(["ready", []]);
+});
+
+test("without a shutdown, a volume's user is stopped after its last request, and withdrawn only until then", async () => {
+  const { uuid } = state.instances.values().find(({ host }) => host === SELF) as Instance;
+  inProgress = routed();
+  const stop = async () => events.push("stop");
+  void openWithdrawals().afterRequests(uuid, new AbortController().signal, stop);
+  await pass(10_000);
+  expect([routedPorts(), events]).toEqual([[15_002], []]);
+  inProgress = [];
+  await pass(1000);
+  expect([routedPorts(), events]).toEqual([[15_001, 15_002], ["stop"]]);
 });
 
 test("stops an instance that has a stop timeout after its last request, and waits for it", async () => {
