@@ -3,8 +3,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { InsideChecks, LocalInstances } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { isAwaitedAtPort } from "#shared/scaling-groups/address-balancers.ts";
 import {
   instanceCheckOf,
+  LISTENING_CHECK,
   startLimitOf,
   withImageCheck,
   type HealthCheck,
@@ -77,10 +79,12 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
 
   reports(): HostInstances {
     const all = this.#deps.instances.reports();
-    if (this.#watches.size === 0) return all;
-    const instances = all.instances.map((report) => {
-      const { health, subject = "" } = this.#watches.get(report.uuid) ?? {};
-      return health !== undefined && subject.startsWith(processOf(report)) ? { ...report, health } : report;
+    const instances = all.instances.map((report): InstanceReport => {
+      const watch = this.#watches.get(report.uuid);
+      const health = watch?.subject.startsWith(processOf(report)) === true ? watch.health : undefined;
+      if (health !== undefined && health.check !== LISTENING_CHECK.id) return { ...report, health };
+      const isAwaited = (health?.state ?? "starting") === "starting" && this.#isAwaitedAtPort(report);
+      return isAwaited ? { ...report, awaitedPort: health ? "closed" : "unchecked" } : report;
     });
     return { ...all, instances };
   }
@@ -95,6 +99,14 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
     for (const { checks } of this.#watches.values()) checks[Symbol.dispose]();
   }
 
+  #isAwaitedAtPort({ uuid, state, port }: InstanceReport): boolean {
+    const { state: registry } = this.#deps.registry;
+    const instance = registry.instances.get(uuid);
+    return (
+      state === "up" && port !== undefined && instance !== undefined && isAwaitedAtPort(registry, instance)
+    );
+  }
+
   #updateWatches(): void {
     const { registry, instances, self } = this.#deps;
     const host = registry.state.members.get(self)?.addr;
@@ -103,7 +115,9 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
       const { uuid, state, port } = report;
       const instance = registry.state.instances.get(uuid);
       if (state !== "up" || port === undefined || host === undefined || instance === undefined) continue;
-      const check = instanceCheckOf(registry.state, instance);
+      const check = this.#isAwaitedAtPort(report)
+        ? LISTENING_CHECK
+        : instanceCheckOf(registry.state, instance);
       if (check === null) continue;
       unneeded.delete(uuid);
       const subject = `${processOf(report)}${host} ${JSON.stringify(check)}`;
@@ -155,6 +169,7 @@ export class InstanceHealthMonitor implements LocalInstances, Disposable {
         watch.health = health;
         this.#notify();
       }
+      if (given === LISTENING_CHECK && state !== "starting") checks[Symbol.dispose]();
       startingMs *= STARTING_SLOWDOWN;
       return Math.min(state === "starting" ? startingMs : Infinity, check.everyS * 1000);
     };

@@ -179,6 +179,8 @@ export const InstanceReport = Type.Object({
   outdated: Type.Optional(OutdatedSecrets),
   /** Absent without a health check, and before its first result. */
   health: Type.Optional(InstanceHealth),
+  /** Set while a new process is expected to open its port; see `isAwaitedAtPort`. */
+  awaitedPort: Type.Optional(Type.Enum(["unchecked", "closed"])),
   /** Set once the host has tried to unpack the image that a rollout is about to give the instance. */
   nextImage: Type.Optional(PreparedImage),
   /** When the newest scheduled backup was taken, or null if there is none. Absent without a schedule, and until known. */

@@ -4,7 +4,7 @@ import { byText } from "#shared/lib/canonical-json.ts";
 import { canonicalAddress } from "#shared/lib/ip-address.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import type { AddressTarget } from "#shared/registry/queries/addresses.ts";
-import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { assignedHostOf, isStandalone } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { isAwaited } from "./awaited-backends.ts";
@@ -18,6 +18,8 @@ import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import { healthPathOf } from "#shared/model/health.ts";
 
 // Where `{ address: NAME }`, `uses` and `https` lead. A host serves an address only for its own instances.
+
+type RegistryView = Pick<ClusterView, "registry">;
 
 export interface Routes {
   readonly backends: readonly Backend[];
@@ -71,7 +73,7 @@ export function addressRoutesOf(view: ClusterView, target: AddressTarget | null)
   };
 }
 
-export function instancesOf({ registry }: ClusterView, target: AddressTarget | null): readonly Instance[] {
+export function instancesOf({ registry }: RegistryView, target: AddressTarget | null): readonly Instance[] {
   if (target === null) return [];
   if ("instance" in target) return [target.instance];
   return nodesOfCluster(registry, target.group.id).flatMap(
@@ -80,7 +82,7 @@ export function instancesOf({ registry }: ClusterView, target: AddressTarget | n
 }
 
 /** Balancing requests lets an instance leave although a client keeps its connection open. */
-export function isBalancedByRequest({ registry }: ClusterView, group: ReconciledGroup): boolean {
+export function isBalancedByRequest({ registry }: RegistryView, group: ReconciledGroup): boolean {
   const { health, https } = group.desiredState;
   return (
     https !== undefined ||
@@ -89,15 +91,22 @@ export function isBalancedByRequest({ registry }: ClusterView, group: Reconciled
 }
 
 /** Whether muster itself calls a workload's `$PORT`. Its name then leads there from any port. */
-export function getsRequests(view: ClusterView, target: AddressTarget): boolean {
+export function getsRequests(view: RegistryView, target: AddressTarget): boolean {
   if ("instance" in target) return Boolean(target.instance.https ?? healthPathOf(target.instance.health));
   return isBalancedByRequest(view, target.group) || balancerOf(view.registry, target.group) !== null;
 }
 
 /** Whether a workload must listen at its `$PORT`. A container that declares no port may listen at any others instead. */
-export function hasKnownPort(view: ClusterView, target: AddressTarget): boolean {
+export function hasKnownPort(view: RegistryView, target: AddressTarget): boolean {
   const isKnown = (one: Instance): boolean => !hasOwnNetwork(one) || containerPortsOf(one).length > 0;
   return instancesOf(view, target).some(isKnown) || getsRequests(view, target);
+}
+
+/** Whether a standalone instance without a health check gets requests only once it has opened its port. */
+export function isAwaitedAtPort(registry: ClusterView["registry"], instance: Instance): boolean {
+  const isCalled = instance.https !== undefined || registry.addresses.has(instance.name);
+  const isUnchecked = isStandalone(instance) && instance.health === undefined;
+  return isCalled && isUnchecked && hasKnownPort({ registry }, { instance });
 }
 
 /** Returns where a container port is served by those instances that `routes` lead to. */
@@ -162,10 +171,11 @@ export function routesTo({ registry, membership }: ClusterView, instance: Instan
   if (member === undefined) return { backends: [] };
   const reports = membership.view(member.peer).report?.instances?.instances;
   const report = reports?.find(({ uuid }) => uuid === instance.uuid);
-  const { state = "starting", port } = report ?? {};
+  const { state = "starting", port, awaitedPort } = report ?? {};
   const health = standaloneHealthOf(instance, report);
-  if (state === "starting" || (state === "up" && health === undefined))
+  if (state === "starting" || (state === "up" && (health === undefined || awaitedPort === "unchecked")))
     return { backends: [], unheard: member.addr };
-  const serves = state === "up" && (health === null || health?.state === "passing");
+  const serves =
+    state === "up" && awaitedPort === undefined && (health === null || health?.state === "passing");
   return { backends: serves && port !== undefined ? [{ address: member.addr, port }] : [] };
 }

@@ -53,12 +53,13 @@ function instanceOutlook(view: ClusterView, instance: Instance): Outlook {
     if (usesVolumes && whyNoFailover(registry, instance) === null) return "awaited";
     if (isHostGone) return "down";
   }
-  const { state = "starting", isHeld, port, health, end } = reportOf(view, instance) ?? {};
+  const { state = "starting", isHeld, awaitedPort, port, health, end } = reportOf(view, instance) ?? {};
   if (state === "stopping" || isHeld) return "awaited";
   if (state === "failed" || state === "ended") return "down";
   if (state === "up") {
     if (port === undefined || health?.state === "failing") return "down";
-    if (health?.state === "passing" || instanceCheckOf(registry, instance) === null) return "ready";
+    const isChecked = awaitedPort !== undefined || instanceCheckOf(registry, instance) !== null;
+    if (health?.state === "passing" || !isChecked) return "ready";
   }
   // A report keeps the last exit through a restart that is requested later.
   const hasCrashed = end !== undefined && end.at >= instance.changedAt;

@@ -40,6 +40,9 @@ export interface HealthCheck extends HealthMonitor {
   readonly spec?: HealthMap;
 }
 
+/** Only finds out when a new process has opened its port. */
+export const LISTENING_CHECK: HealthCheck = { ...CONNECT, id: 0, isContinuous: false };
+
 /** Returns the health check of an instance, whether it is standalone or a node's. */
 export function instanceCheckOf(state: Readonly<RegistryState>, instance: Instance): HealthCheck | null {
   const node = groupNodeOf(state, instance.uuid);

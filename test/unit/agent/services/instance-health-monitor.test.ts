@@ -10,6 +10,8 @@ import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { InstanceHealthMonitor } from "#agent/services/instance-health-monitor.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
 import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
+import { freePort } from "#test/support/fleet/free-port.ts";
+import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { withScalingGroup } from "#test/support/instances/scaling-group.ts";
 
 const NO_CHANGES = { [Symbol.dispose]: () => undefined };
@@ -100,3 +102,29 @@ test.each([
     await vi.waitFor(() => expect(monitor.reports().instances[0]?.health?.state).toBe(expected));
   },
 );
+
+test("a site without a health check is reported as not listening until its port is open", async () => {
+  const [log, spec, port] = [withHosts(1), makeInstanceSpec(1), await freePort()];
+  const [{ state }, { uuid }] = [log, spec];
+  log.must({ type: "instance.create", ...spec, nics: [], host: "peer-1" });
+  Object.assign(state.members.get("peer-1") ?? {}, { addr: "127.0.0.1" });
+  Object.assign(state.instances.get(uuid) ?? {}, { https: { names: ["shop.example"] } });
+  const report: InstanceReport = { uuid, state: "up", port, memory: 0, vcpus: 1, why: "" };
+  using monitor = new InstanceHealthMonitor({
+    log: new RecordingLog(),
+    registry: { state, watch: () => NO_CHANGES },
+    instances: {
+      reports: () => ({ instances: [report] }) as HostInstances,
+      onChange: (listener) => (listener(), NO_CHANGES),
+    },
+    inside: { imageCheckOf: () => expect.unreachable(), run: () => expect.unreachable() },
+    clock: new SystemClock(),
+    self: "peer-1",
+  });
+  expect(monitor.reports().instances).toEqual([{ ...report, awaitedPort: "unchecked" }]);
+  monitor.start();
+  await new Promise<void>((resolve) => void monitor.onChange(resolve));
+  expect(monitor.reports().instances).toEqual([{ ...report, awaitedPort: "closed" }]);
+  await using _server = createTcpServer().listen(port, "127.0.0.1");
+  await expect.poll(() => monitor.reports().instances).toEqual([report]);
+});

@@ -7,6 +7,7 @@ import { nodesOfCluster } from "#shared/registry/queries/scaling-groups.ts";
 import type { GroupNode } from "#shared/registry/records/group-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { routesOfTarget } from "#shared/scaling-groups/address-balancers.ts";
 import { isAwaited } from "#shared/scaling-groups/awaited-backends.ts";
 import { planHaproxy } from "#shared/scaling-groups/haproxy/host-plan.ts";
 import { makeHostView } from "#test/support/instances/instance-builders.ts";
@@ -82,6 +83,21 @@ const EITHER: readonly [string, boolean, Situation][] = [
 test.each(EITHER)("an instance that %s is awaited: %s", (_what, expected, changes) => {
   const { view, instance } = situation(changes);
   expect(isAwaited(view, { instance })).toBe(expected);
+});
+
+test("a standalone instance without a check is awaited, and gets no requests, until it listens", () => {
+  const outlooks = [{ awaitedPort: "unchecked" }, { awaitedPort: "closed" }, {}].map((report) => {
+    const { view, instance: node } = situation({ report: { health: undefined, ...report } as object });
+    const { owner: _group, ...instance } = node;
+    (view.registry as RegistryState).instances.set(instance.uuid, instance);
+    const { routes } = routesOfTarget(view, { instance });
+    return [routes.isAwaited, routes.backends.length, routes.unheard !== undefined];
+  });
+  expect(outlooks).toEqual([
+    [true, 0, true],
+    [true, 0, false],
+    [false, 1, false],
+  ]);
 });
 
 describe("a group's port holds requests", () => {
