@@ -2,11 +2,12 @@ import type { DocumentPath } from "#shared/contract/check-document.ts";
 import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { imageVolumesOf, unbackedVolumesOf, uncoveredPaths } from "#shared/instances/unbacked-volumes.ts";
-import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { isWithin } from "#shared/model/container-mounts.ts";
 import { sideEffectLoss } from "#shared/model/data-loss-warning.ts";
 import { isSet } from "#shared/model/instance-fields.ts";
 import { ownVolumesIn, SCRATCH } from "#shared/model/volume-mounts.ts";
+import { hasVolumeRecords } from "#shared/registry/level-6/readers.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnPath, workloadAt } from "./deployer-manifest.ts";
@@ -34,6 +35,18 @@ interface WorkloadChange {
 }
 
 export const COPY_FIRST = "To keep them, copy them out first, with `muster instances exec`.";
+
+/** Says how to keep the files of a group's instances, whose successors start with new root file systems. */
+export function importFirst({ state }: Draft, group: string, instances: readonly Instance[]): string {
+  const [source] = instances.flatMap((one) =>
+    unbackedVolumesOf(state, one).map((path) => ({ ...one, path })),
+  );
+  if (source === undefined || !hasVolumeRecords(state)) return COPY_FIRST;
+  const { name, path } = source;
+  const volume = `${group}-data`;
+  const copy = `muster volumes create ${volume} && muster instances exec ${name} -- tar -C ${shellQuote(path)} -cf - . | muster volumes import ${volume} -`;
+  return `To keep them, stop the writes there, and copy them into a named volume: \`${copy}\`. Then apply with \`volumes: { ${path}: ${volume} }\` and --force.`;
+}
 
 const scratchHint = (paths: readonly string[]): string =>
   `\`volumes: { ${paths.map((path) => `${path}: ${SCRATCH}`).join(", ")} }\``;

@@ -26,7 +26,7 @@ import { parseVolumes } from "#shared/manifest/volume-spec.ts";
 import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import {
   addUnbackedLoss,
-  COPY_FIRST,
+  importFirst,
   noteImageVolumes,
   omittedVolumesOf,
 } from "#shared/manifest/image-volumes.ts";
@@ -85,7 +85,7 @@ export function* planGroup(draft: Draft, name: string, spec: ScalingGroupSpec): 
   const instances = nodesOfCluster(state, id).flatMap(({ instance }) => state.instances.get(instance) ?? []);
   const prunesVolumes = prunes && instances.some(hasVolumes);
   if (reconciles && before !== null && !hasSameInstances(before, desired))
-    addUnbackedLoss(draft, volumeChange, instances, COPY_FIRST);
+    addUnbackedLoss(draft, volumeChange, instances, importFirst(draft, name, instances));
   if (paths.length > 0)
     for (const { diskTemplate } of instances.filter(hasVolumes))
       requireUnchanged([...path, "disk_template"], diskTemplate, template.disk_template);

@@ -151,6 +151,13 @@ test("a group with files at a VOLUME keeps its instances until its next release"
   expect(resized.notes).toContainEqual(expect.stringContaining("db has no volume at /data"));
 });
 
+test("a group's release says how to copy its files into a named volume", () => {
+  const db = { scaling_groups: { db: { image: "db" } } };
+  const view = withUnbackedData(clusterWith({ ...image("a"), ...db }));
+  const copy = `exec ${instanceOf(view.registry).name} -- tar -C /data -cf - . | muster volumes import db-data -`;
+  expect(forcedOf(plan(view, { ...image("b", "/data"), ...db }))).toEqual([expect.stringContaining(copy)]);
+});
+
 test("a run gets no volume, and neither does an instance that a backup fills", () => {
   const view = clusterWith(image("a", "/data"));
   const context = { view, path: [], newUuid: () => crypto.randomUUID() };
