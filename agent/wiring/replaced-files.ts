@@ -7,7 +7,8 @@ import type { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { renewalHandler, type RenewableProcess } from "#agent/jobs/host-process-renewal.ts";
 import { ownServiceName } from "#agent/lib/own-service-name.ts";
 import { ReplacedFileMonitor } from "#agent/telemetry/issues/replaced-file-monitor.ts";
-import { awaitingDefaults } from "#shared/issues/outdated-workloads.ts";
+import { awaitingDefaults, awaitingReplicas } from "#shared/issues/outdated-workloads.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
 import type { ClusterComponents } from "./cluster.ts";
 import type { WiringContext } from "./host.ts";
 
@@ -21,7 +22,7 @@ interface Workloads {
 /** Starts to look for processes that run replaced files. Nothing is restarted unless a job asks for it. */
 export function startReplacedFileMonitor(
   { clock, stack, part }: WiringContext,
-  { mesh: transport, replica: registry }: ClusterComponents,
+  { mesh: transport, replica: registry, membership }: ClusterComponents,
   { databases, instances, balancers, proxy }: Workloads,
 ) {
   const processes: readonly RenewableProcess[] = [
@@ -40,7 +41,20 @@ export function startReplacedFileMonitor(
       targets.push({ key: "agent", pid: process.pid, counts: "first" });
     return findReplacedFiles(await findPrivileged(), targets);
   };
-  const pending = () => awaitingDefaults(registry.state, instances.reports().instances);
+  const pending = () => {
+    const own = instances.reports();
+    // Even this host's own gossip lags behind a restart.
+    const view = (peer: MemberId) => {
+      const seen = membership.view(peer);
+      return peer === transport.self && seen.report
+        ? { ...seen, report: { ...seen.report, instances: own } }
+        : seen;
+    };
+    return [
+      ...awaitingDefaults(registry.state, own.instances),
+      ...awaitingReplicas({ registry: registry.state, membership: { view } }, transport.self),
+    ];
+  };
   const monitor = stack.use(
     new ReplacedFileMonitor({ transport, scan, pending, clock, log: part("issues") }),
   );

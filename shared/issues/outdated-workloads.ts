@@ -1,4 +1,6 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { pendingDefaultsOf } from "#shared/instances/pending-defaults.ts";
+import { redundancyOf, reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -14,11 +16,13 @@ import {
   type OutdatedProcess,
   type OutdatedWorkload,
 } from "#shared/model/replaced-files.ts";
-import { describeDefaults } from "#shared/model/start-defaults.ts";
+import { describeDefaults, VOLUME_REPLICAS } from "#shared/model/start-defaults.ts";
 import { databaseOfReplica } from "#shared/registry/queries/databases.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { isReconciled } from "#shared/registry/queries/reconciled-groups.ts";
 import { groupNodeOf } from "#shared/registry/queries/scaling-groups.ts";
+import { volumeSetsOf, volumesOn } from "#shared/registry/queries/volumes.ts";
+import type { Volume } from "#shared/registry/records/volume.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { hostIssuesAt, isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
@@ -78,6 +82,17 @@ export function awaitingDefaults(registry: State, reports: readonly InstanceRepo
     const host = registry.members.get(instance?.host ?? "");
     const defaults = instance && host ? pendingDefaultsOf(instance, report, host.addr) : [];
     return defaults.length === 0 ? [] : { key: instanceKey(report.uuid), files: [], defaults };
+  });
+}
+
+/** Returns those of a host's instances whose restart gives a volume its replica. Several users must all stop at once. */
+export function awaitingReplicas(view: ClusterView, host: MemberId): OutdatedProcess[] {
+  return volumeSetsOf(view.registry, volumesOn(view.registry, host).owned).flatMap((set) => {
+    const [user, ...others] = set.users;
+    const isDue = (volume: Volume): boolean =>
+      redundancyOf(view, set, volume).state === "plain" && reportOfVolume(view, volume)?.why === undefined;
+    if (user === undefined || others.length > 0 || !set.volumes.some(isDue)) return [];
+    return { key: instanceKey(user.uuid), files: [], defaults: [VOLUME_REPLICAS] };
   });
 }
 

@@ -17,6 +17,10 @@ export const ALL_START_DEFAULTS = Object.keys(START_DEFAULTS) as readonly StartD
 /** Keys of `START_DEFAULTS`, although newer agents may record and report others. */
 export const StartDefaultNames = Type.Array(Type.String({ maxLength: 32 }), { maxItems: 16 });
 
+/** A start brings this too, but the volume's owner knows whether it is missing, and not the process's record. */
+export const VOLUME_REPLICAS = "volume_replicas";
+
 export function describeDefaults(names: readonly string[]): string[] {
-  return ALL_START_DEFAULTS.flatMap((name) => (names.includes(name) ? START_DEFAULTS[name] : []));
+  const all = Object.entries({ ...START_DEFAULTS, [VOLUME_REPLICAS]: "replicas of its volumes" });
+  return all.flatMap(([name, words]) => (names.includes(name) ? words : []));
 }

@@ -2,9 +2,11 @@ import { beforeEach, describe, expect, test } from "vitest";
 
 import { volumeMetrics } from "#agent/telemetry/metrics/volume-metrics.ts";
 import { issuesOf } from "#shared/issues/evaluate-rules.ts";
+import { awaitingReplicas, outdatedWorkloadsOf } from "#shared/issues/outdated-workloads.ts";
 import { rebootObstacles } from "#shared/issues/reboot-obstacles.ts";
 import type { ObservedHost } from "#shared/issues/rule-types.ts";
 import { epochMs } from "#shared/lib/time.ts";
+import { describeDefaults } from "#shared/model/start-defaults.ts";
 import type { VolumeReport } from "#shared/model/volume-reports.ts";
 import { ownVolumesOf } from "#shared/registry/queries/volumes.ts";
 import { makeHostView, withHosts } from "#test/support/instances/instance-builders.ts";
@@ -80,6 +82,30 @@ function addOwn(replica?: ReplicaSpec): void {
 }
 
 const containing = (text: string) => expect.stringContaining(text) as string;
+
+describe("restart-outdated", () => {
+  const PLAIN = { report: { mode: "plain" } } as const;
+  const listedWith = (owner: Host) =>
+    outdatedWorkloadsOf(log.state, [[A, awaitingReplicas(viewOf({ [A]: owner }), A)]]).map(
+      ({ name, defaults = [] }) => `${name}: ${describeDefaults(defaults).join()}`,
+    );
+
+  test.each<[string, Host, string[]]>([
+    ["was started without replication", PLAIN, ["app1: replicas of its volumes"]],
+    ["is replicated", {}, []],
+    ["still lacks the programs", { ...PLAIN, ...NO_PROGRAMS }, []],
+    ["has failed to be replicated", { report: { mode: "plain", why: "no /dev/fuse" } }, []],
+  ])("with a volume that %s", (_what, owner, expected) => {
+    addOwn();
+    expect(listedWith(owner)).toEqual(expected);
+  });
+
+  test("omits the users of a shared volume, whose restarts in turn would not help", () => {
+    addData();
+    addUser(log, 2, ["data"]);
+    expect(listedWith(PLAIN)).toEqual([]);
+  });
+});
 
 describe("status", () => {
   test.each<[string, ReplicaSpec | undefined, Hosts, string | null, string?]>([
