@@ -16,9 +16,7 @@ export function volumeNotes({ state, view, changes }: Draft): string[] {
     ];
     if (![...names, ...users].some((name) => changed.has(name))) return [];
     const volumes = `${names.length === 1 ? "volume" : "volumes"} ${formatNameList(names)}`;
-    const replica =
-      set.volumes.some(({ replicas }) => replicas > 1) &&
-      replicaHostOf(view, set, { downMs: () => 0, failing: new Set() });
+    const replica = set.volumes.some(({ replicas }) => replicas > 1) && replicaHostOf(view, set);
     return [
       ...(users.length === 0
         ? []

@@ -2,7 +2,8 @@ import type { Queries } from "#agent/api/ports.ts";
 import type { VolumeDetail, VolumeMount, VolumeSummary } from "#shared/contract/volumes.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
-import { volumeReportOf, volumeStateOf } from "#shared/instances/volumes/volume-state.ts";
+import { reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
+import { volumeStateOf } from "#shared/instances/volumes/volume-state.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { namedMountsIn } from "#shared/model/volume-mounts.ts";
 import { backupIntervalOfVolume } from "#shared/registry/queries/backup-intervals.ts";
@@ -111,7 +112,7 @@ export function toSummary(queries: Queries, found: FoundVolume): VolumeSummary {
   }
   const { name, record } = found;
   const { state, reason } = isVolumeLost(registry, record) ? LOST : volumeStateOf(queries, record);
-  const report = volumeReportOf(queries, record);
+  const report = reportOfVolume(queries, record);
   return {
     name,
     instance: registry.instances.get(record.of?.instance ?? "")?.name ?? null,

@@ -18,9 +18,6 @@ export type Redundancy =
   | { readonly state: "syncing"; readonly peer: MemberId }
   | { readonly state: "no_host"; readonly why: string };
 
-/** Only the owner knows how long it has waited for a host, and which have failed it. */
-const NO_FAULTS = { downMs: () => 0, failing: new Set<MemberId>() };
-
 /** Returns the owner's report, whose `why` has the hosts' names in place of their IDs. */
 export function reportOfVolume(view: ClusterView, { id, host }: Volume): VolumeReport | undefined {
   const report = liveReportOf(view, host)?.instances?.containerVolumes?.reports.find((one) => one.id === id);
@@ -38,7 +35,7 @@ export function redundancyOf(view: ClusterView, set: VolumeSet, volume: Volume):
   if (members.size === 1) return { state: "no_host", why: "the cluster has only one host" };
   if (reportOfVolume(view, volume)?.mode === "plain" && whyNoReplicasOn(view, set.host) === null)
     return { state: "plain" };
-  const found = replicaHostOf(view, set, NO_FAULTS);
+  const found = replicaHostOf(view, set);
   if ("why" in found) return { state: "no_host", why: found.why };
   if (isSynced(found.peer)) return { state: "redundant" };
   return isUsable(found.peer)

@@ -10,18 +10,21 @@ import { needsOf, placeVolumes, whyNoReplicasOn } from "./placement.ts";
 /** How long a host may be down before the replicas that it has missed writes for are built elsewhere. */
 export const REPLACE_REPLICA_MS = 30_000;
 
-export interface ReplicaFacts {
+interface ReplicaFacts {
   /** How long a host has been down. */
   readonly downMs: (peer: MemberId) => number;
   /** The hosts that are up, but to which resyncs keep failing. */
   readonly failing: ReadonlySet<MemberId>;
 }
 
+/** Only the owner knows how long it has waited for a host, and which have failed it. */
+const NO_FAULTS: ReplicaFacts = { downMs: () => 0, failing: new Set() };
+
 /** Returns the host for a set's replicas, or why there is none. */
 export function replicaHostOf(
   view: ClusterView,
   set: VolumeSet,
-  facts: ReplicaFacts,
+  facts = NO_FAULTS,
 ): { readonly peer: MemberId } | { readonly why: string } {
   const { volumes, host: owner } = set;
   const next = volumes.find((one) => one.next !== null)?.next ?? null;
