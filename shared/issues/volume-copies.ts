@@ -1,6 +1,6 @@
 import { hostCapacityOf } from "#shared/instances/host-capacity.ts";
 import { whyNoReplicasOn } from "#shared/instances/volumes/placement.ts";
-import { redundancyOf, reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
+import { redundancyOf, REPLICATION_PACKAGES, reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
 import { cliNameOrId, formatBytes, formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { hostLoad } from "#shared/registry/queries/host-load.ts";
 import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
@@ -124,7 +124,7 @@ function placementCause(context: IssueContext, volume: Volume, why: string): Cau
     ...common,
     why: ownLack === null ? `no host can keep a replica: ${why}` : `${owner} ${ownLack}`,
     remedy: `Set \`replicas: 1\` for the volume, or install the programs on ${formatNameList(lacking.map(({ name }) => name)) || on}:`,
-    command: "apt-get install qemu-utils qemu-system-common nbdkit libnbd-bin",
+    command: `apt-get install ${REPLICATION_PACKAGES}`,
     on,
   };
 }

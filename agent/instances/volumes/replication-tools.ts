@@ -1,7 +1,7 @@
 import { hasProgram, watchProgram } from "#agent/host/programs/find-program.ts";
+import { REPLICATION_PACKAGES } from "#shared/instances/volumes/redundancy.ts";
 
 const PROGRAMS = ["qemu-storage-daemon", "qemu-nbd", "qemu-img", "nbdkit", "nbdfuse"];
-const PACKAGES = "qemu-utils, qemu-system-common, nbdkit and libnbd-bin";
 
 /** Knows whether this host has the programs that replicate volumes. */
 export class ReplicationTools {
@@ -12,7 +12,9 @@ export class ReplicationTools {
   async watch(onChange: () => void): Promise<Disposable> {
     const look = async (): Promise<void> => {
       const found = await Promise.all(PROGRAMS.map((name) => hasProgram(name)));
-      this.whyMissing = found.includes(false) ? `cannot replicate volumes (install ${PACKAGES})` : null;
+      this.whyMissing = found.includes(false)
+        ? `cannot replicate volumes (install ${REPLICATION_PACKAGES})`
+        : null;
     };
     const watchers = new DisposableStack();
     for (const name of PROGRAMS) watchers.use(watchProgram(name, () => void look().then(onChange)));

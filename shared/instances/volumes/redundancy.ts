@@ -11,6 +11,9 @@ import { replicaHostOf } from "./replica-host.ts";
 
 // Whether a volume has the copies that it should, for status, metrics and reboots.
 
+/** The Debian packages that a host needs to replicate volumes, as arguments of `apt-get install`. */
+export const REPLICATION_PACKAGES = "qemu-utils qemu-system-common nbdkit libnbd-bin";
+
 export type Redundancy =
   /** `single` is by choice. `plain` gets its replica once its users have stopped. `host_down` refers to the owner. */
   | { readonly state: "redundant" | "single" | "plain" | "host_down" }
