@@ -97,7 +97,6 @@ import { backoffMs } from "#shared/lib/backoff.ts";
 import { hasNetworkTools, NETWORK_TOOLS } from "#agent/host/programs/network-tools.ts";
 import { ImageTaskParams, PREPARE_IMAGE_TASK } from "#shared/instances/image-preparation.ts";
 import { NextImages } from "./images/next-images.ts";
-import { keepStandbyImages } from "./images/standby-images.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { fitInstanceReports } from "#shared/model/fit-instance-reports.ts";
@@ -234,7 +233,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     };
     this.#changes = new Debouncer(deps, notify, { afterMs: NOTIFY_DELAY_MS, everyMs: NOTIFY_INTERVAL_MS });
     this.#nextImages = new NextImages({
-      registry: deps.registry,
+      ...deps,
       prepare: (image) => this.#prepareImage({ image }, this.#stopped.signal),
       self: deps.transport.self,
       onChange: () => this.#changes.schedule(),
@@ -388,8 +387,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         else for (const { id } of changes) this.#wake(id);
       }),
     );
-    const prepare = (image: string, signal: AbortSignal) => this.#prepareImage({ image }, signal);
-    this.#stack.use(keepStandbyImages({ registry, clock, log, self: this.#deps.transport.self, prepare }));
+    this.#stack.use(registry.watch(["volumes"], () => this.#nextImages.keepStandby()));
     const followGroups = (): void => {
       this.#wakeForGroups();
       this.#nextImages.update(this.#reconcilers.keys());
@@ -756,6 +754,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   async #measure(): Promise<void> {
     if (this.#reconcilers.size === 0) this.#measurements.pause(IDLE_MEASURE_MS);
     this.#volumeMeasurements.tick();
+    this.#nextImages.keepStandby();
     await this.#cleaner.clean();
     try {
       const exported = await this.#exports.list();

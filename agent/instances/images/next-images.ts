@@ -1,3 +1,5 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { incomingImageOf, nextImageOf } from "#shared/scaling-groups/next-image.ts";
@@ -8,20 +10,28 @@ import {
   type HostInstances,
   type InstanceReport,
 } from "#shared/model/instance-reports.ts";
+import { standbyImagesOf } from "#shared/registry/queries/volumes.ts";
+
+/** An unpacked image is removed an hour after its last use, and preparing it again counts as one. */
+const STANDBY_RENEWAL_MS = 600_000;
 
 interface Deps {
+  readonly clock: Pick<Clock, "monotonicMs">;
+  readonly log: Log;
   readonly registry: Pick<Registry, "state">;
   readonly self: MemberId;
   readonly prepare: (image: string) => Promise<void>;
   readonly onChange: () => void;
 }
 
-/** Unpacks the images that rollouts are about to start on this host, and reports the results to the leader. */
+/** Unpacks the images that this host is about to start. The results of those for rollouts are reported to the leader. */
 export class NextImages {
   readonly #deps: Deps;
   /** `why` is absent until the attempt has ended, and empty if it has succeeded. */
   readonly #attempts = new Map<string, { why?: string }>();
   #incoming: readonly string[] = [];
+  /** When each standby image was last prepared. */
+  readonly #standby = new Map<string, number>();
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -37,6 +47,20 @@ export class NextImages {
     const needed = new Set([...this.#incoming, ...[...local].flatMap((uuid) => this.#imageOf(uuid) ?? [])]);
     for (const image of this.#attempts.keys()) if (!needed.has(image)) this.#attempts.delete(image);
     for (const image of needed) if (!this.#attempts.has(image)) void this.#attempt(image);
+  }
+
+  /** Keeps the images unpacked that this host would start after it took over a volume. Must be called periodically. */
+  keepStandby(): void {
+    const { registry, self, clock, log, prepare } = this.#deps;
+    const nowMs = clock.monotonicMs();
+    for (const [image, atMs] of this.#standby)
+      if (nowMs - atMs >= STANDBY_RENEWAL_MS) this.#standby.delete(image);
+    for (const image of standbyImagesOf(registry.state, self).filter((one) => !this.#standby.has(one))) {
+      this.#standby.set(image, nowMs);
+      prepare(image).catch((err: unknown) =>
+        log.warn({ err }, "failed to unpack the image of a volume's user"),
+      );
+    }
   }
 
   reportFor(uuid: string): Pick<InstanceReport, "nextImage"> {
