@@ -1,10 +1,11 @@
 import { hostCapacityOf } from "#shared/instances/host-capacity.ts";
 import { whyNoReplicasOn } from "#shared/instances/volumes/placement.ts";
 import { redundancyOf, REPLICATION_PACKAGES, reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
+import { whyNoRecord } from "#shared/instances/volumes/volume-state.ts";
 import { cliNameOrId, formatBytes, formatNameList, shellQuote } from "#shared/lib/human-readable-format.ts";
 import { hostLoad } from "#shared/registry/queries/host-load.ts";
 import { runOwnerOf } from "#shared/registry/queries/instance-owners.ts";
-import { hasOnlyVolumes, hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
+import { hasVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { isPinned } from "#shared/registry/queries/instances.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import {
@@ -132,25 +133,18 @@ function placementCause(context: IssueContext, volume: Volume, why: string): Cau
 /** The own volumes that are kept like other disks; see `syncOwnVolumes`. */
 function unrecordedVolumes({ registry }: IssueContext): { label: string; cause: Cause }[] {
   return [...registry.instances.values()].flatMap((instance) => {
-    const { uuid, name, host, made, source, deleting, disks, diskTemplate } = instance;
+    const { uuid, name, deleting, disks } = instance;
     if (!hasVolumes(instance) || !isPinned(instance) || runOwnerOf(instance) !== undefined) return [];
-    if (host === null || !made || source !== null || deleting || ownVolumesOf(registry, uuid).length > 0)
-      return [];
+    const { cause: subject, why } = whyNoRecord(instance);
+    if (subject === "change" || deleting || ownVolumesOf(registry, uuid).length > 0) return [];
     const texts =
-      hasOnlyVolumes(instance) && diskTemplate === "file"
-        ? {
-            subject: "upgrade",
-            why: "replication begins after the cluster's upgrade",
-            remedy: "Upgrade all hosts. To see their versions:",
-            command: "muster members",
-          }
+      subject === "upgrade"
+        ? { remedy: "Upgrade all hosts. To see their versions:", command: "muster members" }
         : {
-            subject: "disks",
-            why: "a container with `disks` or a `disk_template` has no volume replicas",
             remedy: "Keep all its data in `volumes`, or set `replicas: 1` for each. To see its disks:",
             command: `muster instances show ${cliNameOrId(name, uuid)}`,
           };
-    const cause = { kind: "volume_single_copy", hosts: [], ...texts } as const;
+    const cause = { kind: "volume_single_copy", subject, why, hosts: [], ...texts } as const;
     return disks.flatMap(({ mount, replicas }) =>
       mount === undefined || replicas === 1 ? [] : { label: `${name}:${mount}`, cause },
     );

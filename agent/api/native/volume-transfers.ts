@@ -8,9 +8,10 @@ import { requestedLoss } from "#shared/model/data-loss-warning.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { labelOf, usersOf } from "#shared/registry/queries/volumes.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
+import { whyNoRecord } from "#shared/instances/volumes/volume-state.ts";
 
 import { defineRoutes, WRITE } from "./route-access.ts";
-import { requireVolume, whyNoRecord } from "./volume-view.ts";
+import { requireVolume } from "./volume-view.ts";
 import { refusal, VOLUME_PATH } from "./volumes.ts";
 
 const SESSION_NOTE =
@@ -23,7 +24,11 @@ export const volumeTransferRoutes = defineRoutes("Volumes", (route, { queries, c
   const requireServed = (verb: string, text: string): Volume => {
     const found = requireVolume(queries, text);
     if (found.record === undefined)
-      throw refusal(verb, found, `${whyNoRecord(found.instance)}; run tar with \`muster instances exec\``);
+      throw refusal(
+        verb,
+        found,
+        `${whyNoRecord(found.instance).why}; run tar with \`muster instances exec\``,
+      );
     const { host, next } = found.record;
     if (liveReportOf(queries, host) === null)
       throw refusal(verb, found, `its host ${nameOf(queries.registry, host)} is not responding`);

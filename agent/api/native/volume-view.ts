@@ -3,11 +3,10 @@ import type { VolumeDetail, VolumeMount, VolumeSummary } from "#shared/contract/
 import { AppError } from "#shared/errors/app-error.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { reportOfVolume } from "#shared/instances/volumes/redundancy.ts";
-import { volumeStateOf } from "#shared/instances/volumes/volume-state.ts";
+import { volumeStateOf, whyNoRecord } from "#shared/instances/volumes/volume-state.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { namedMountsIn } from "#shared/model/volume-mounts.ts";
 import { backupIntervalOfVolume } from "#shared/registry/queries/backup-intervals.ts";
-import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { assignedHostOf, resolveInstance } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { workloadsUsing } from "#shared/registry/queries/volume-users.ts";
@@ -64,15 +63,6 @@ export function requireVolume(queries: Queries, text: string): FoundVolume {
   return found;
 }
 
-/** Says why an instance's own volume has no record, and so can be neither replicated nor mounted without it. */
-export function whyNoRecord(instance: Instance): string {
-  if (!hasOnlyVolumes(instance)) return "its instance also has `disks`";
-  if (instance.diskTemplate !== "file") return `its instance has the disk template ${instance.diskTemplate}`;
-  return instance.made && instance.host !== null && instance.source === null
-    ? "the cluster's upgrade is not complete"
-    : "its instance is being created or moved";
-}
-
 export function mountsOf({ name: instance, disks, mounts }: Instance): VolumeMount[] {
   const own = disks.flatMap(({ mount: path }) =>
     path === undefined
@@ -105,7 +95,7 @@ export function toSummary(queries: Queries, found: FoundVolume): VolumeSummary {
       moving_to: hostName(instance.next),
       state: host !== null && liveReportOf(queries, host) === null ? "host_down" : "one_copy",
       resynced_percent: null,
-      reason: whyNoRecord(instance),
+      reason: whyNoRecord(instance).why,
       problem: null,
       users: [instance.name],
     };

@@ -1,6 +1,8 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { hasOnlyVolumes } from "#shared/registry/queries/instance-volumes.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { volumeSetOf } from "#shared/registry/queries/volumes.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Volume } from "#shared/registry/records/volume.ts";
 import { redundancyOf, reportOfVolume, type Redundancy } from "./redundancy.ts";
 
@@ -33,4 +35,14 @@ function whyOneCopy(view: ClusterView, volume: Volume, redundancy: Redundancy): 
   if (redundancy.state === "single") return "it has `replicas: 1`";
   if (redundancy.state === "no_host") return `no replica is possible: ${redundancy.why}`;
   return why ?? (redundancy.state === "plain" ? "it gets its replica when its users next start" : null);
+}
+
+/** Says why an instance's own volumes have no records, and so can be neither replicated nor mounted without it. */
+export function whyNoRecord(instance: Instance): { cause: "change" | "disks" | "upgrade"; why: string } {
+  const { host, made, source, diskTemplate } = instance;
+  if (host === null || !made || source !== null)
+    return { cause: "change", why: "the container is being created or moved" };
+  return hasOnlyVolumes(instance) && diskTemplate === "file"
+    ? { cause: "upgrade", why: "the cluster's upgrade is not complete" }
+    : { cause: "disks", why: "the container also has `disks` or a `disk_template`" };
 }

@@ -91,7 +91,7 @@ test("an instance's volumes are listed and shown, and survive its changes", asyn
   });
   expect(JSON.parse(await volumes("--json"))).toMatchObject([
     { name: "uploads", users: ["web"] },
-    { name: "old:/a", size_mb: 3072, state: "one_copy", reason: "its instance also has `disks`" },
+    { name: "old:/a", size_mb: 3072, state: "one_copy", reason: expect.stringContaining("also has `disks`") },
     { name: "web:/own", size_mb: 4096, replicas: 1, host: "node2.gnt.test" },
   ]);
   expect(await volumes("show", "UPLOADS")).toContain("web at /data (read-only)");
