@@ -15,6 +15,7 @@ import {
 import type { FileSource, ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { nativeRequest } from "#shared/contract/native-request.ts";
 
+import { volumesOfArchive } from "./archive-volumes.ts";
 import { pinImage, pullArchive, pullLayers, referenceOf } from "./pull-image.ts";
 import type { StoredImages } from "./stored-images.ts";
 
@@ -69,10 +70,18 @@ export class LocalImageFiles implements AsyncDisposable {
         Object.assign(described, await at(field, this.#pull(reference)), { kind: image.kind ?? "container" });
       else described[field] = await at(field, this.describe(source, directory));
     }
-    if (image.blobs === undefined) return described;
+    if (image.blobs === undefined) return this.#withVolumes(described);
     const blobs = [];
     for (const blob of image.blobs) blobs.push(await at("blobs", this.describe(blob, directoryOf("blobs"))));
     return { ...described, blobs };
+  }
+
+  /** Adds the `VOLUME`s of a container's local archive, unless the description has them. */
+  async #withVolumes(image: ImageSpec): Promise<ImageSpec> {
+    const path = typeof image.file === "object" ? this.#paths.get(image.file.checksum ?? "") : undefined;
+    if (image.kind !== "container" || path === undefined || (image.volumes ?? image.blobs)) return image;
+    const volumes = await volumesOfArchive(path);
+    return volumes.length === 0 ? image : { ...image, volumes: [...volumes] };
   }
 
   /** An image is identified by its digest, so one that the cluster has is described as it is stored. */

@@ -34,18 +34,21 @@ interface Descriptor {
   readonly size: number;
   readonly platform?: { readonly os: string; readonly architecture: string };
 }
-interface ImageManifest {
+export interface ImageManifest {
   readonly manifests?: readonly Descriptor[];
   readonly config?: Descriptor;
   readonly layers?: readonly Descriptor[];
 }
-interface ImageConfig {
+export interface ImageConfig {
   readonly architecture?: string;
   readonly config?: {
     readonly Volumes?: Readonly<Record<string, unknown>> | null;
     readonly Healthcheck?: unknown;
   } | null;
 }
+
+export const volumesIn = (settings?: ImageConfig): string[] =>
+  Object.keys(settings?.config?.Volumes ?? {}).toSorted();
 
 export interface PinnedImage {
   /** A reference that names the image by its digest, if its source allows that. */
@@ -141,7 +144,7 @@ export async function pullLayers(
     blobs,
     paths: new Map([manifest, ...blobs].filter((one) => !skipped.has(one)).map((one) => [one, pathOf(one)])),
     architecture: settings.architecture ?? "",
-    volumes: Object.keys(settings.config?.Volumes ?? {}).toSorted(),
+    volumes: volumesIn(settings),
   };
 }
 

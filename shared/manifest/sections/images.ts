@@ -17,10 +17,12 @@ import {
 } from "#shared/model/images.ts";
 import { describeReference } from "#shared/model/references.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import { hasVolumeRecords } from "#shared/registry/level-6/readers.ts";
 import { findReferences } from "#shared/instances/image-and-secret-references.ts";
 import {
   allImageVersions,
   findImageVersion,
+  isSameImage,
   nextImageVersion,
   versionsOfImage,
 } from "#shared/registry/queries/images.ts";
@@ -94,7 +96,9 @@ export function imageAddition(
   const [name = text, explicit] = text.split("+");
   const existing = findImageVersion(view.registry, text);
   const stored = existing?.definition;
-  const definition = unmask(path, parseDefinition(path, spec), stored, stored && maskedDefinition(stored));
+  const given = unmask(path, parseDefinition(path, spec), stored, stored && maskedDefinition(stored));
+  const isStored = stored !== undefined && isSameImage(stored, given);
+  const definition = isStored && !hasVolumeRecords(view.registry) ? stored : given;
   const hosts = versionsOfImage(view.registry, name).length === 0 ? hostsDefining(view, name) : [];
   if (hosts.length > 0) {
     const names = formatNameList(hosts.map((one) => one.name));
@@ -103,7 +107,7 @@ export function imageAddition(
       `the settings of ${names} define an image ${name}, which would win; choose another name`,
     );
   }
-  const unchanged = isSame(stored, definition) ? existing?.version : undefined;
+  const unchanged = isStored ? existing?.version : undefined;
   const version = Number(explicit ?? unchanged ?? nextImageVersion(view.registry, name, definition));
   const addition = { type: "image.add", name, version, definition } as const;
   return addition;
@@ -119,10 +123,18 @@ export function planImage(
   const expires = !isPinned;
   const command = { ...addition, ...(expires && { expires }) };
   const name = imageId(command.name, command.version);
-  if (isSame(draft.state.images.get(name)?.definition, command.definition)) return;
-  const before = findImageVersion(draft.state, command.name)?.definition ?? null;
+  const stored = draft.state.images.get(name)?.definition;
+  if (stored && (draft.options.deployer ? isSameImage : isSame)(stored, command.definition)) return;
+  const before = stored ?? findImageVersion(draft.state, command.name)?.definition ?? null;
   const fields = diff(before, command.definition, maskedDefinition).filter(({ field }) => field !== "blobs");
-  draft.add({ action: "create", kind: "image", name, fields, path, steps: stepsOf([command]) });
+  draft.add({
+    action: stored ? "change" : "create",
+    kind: "image",
+    name,
+    fields,
+    path,
+    steps: stepsOf([command]),
+  });
 }
 
 /** Returns the cluster as the job's deletions find it. They follow the rollouts, which a draft leaves unsettled. */

@@ -37,3 +37,9 @@ export function nextImageVersion(
   const digest = definitionDigest(definition);
   return removed.find((one) => one.digest === digest)?.version ?? (removed[0]?.version ?? newest) + 1;
 }
+
+/** Whether a definition describes a stored version. It may add the `VOLUME`s, which were not always read from archives. */
+export function isSameImage(stored: ImageDefinition, definition: ImageDefinition): boolean {
+  const { volumes: _added, ...others } = definition;
+  return [definition, others].some((one) => canonicalJson(one) === canonicalJson(stored));
+}

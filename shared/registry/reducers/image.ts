@@ -9,7 +9,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
 import type { ImageVersion, RemovedImageVersion } from "#shared/registry/records/image.ts";
-import { definitionDigest } from "#shared/registry/queries/images.ts";
+import { definitionDigest, isSameImage } from "#shared/registry/queries/images.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { rule } from "./define-command.ts";
 import { done, recordDeleted, recordSet, refuse, type Touched } from "./result-types.ts";
@@ -24,16 +24,19 @@ const addImage = rule(
   ({ images, removedImages, users }, { name, version, definition, expires }, { at, by }) => {
     const id = imageId(name, version);
     const existing = images.get(id);
+    const user = users.get(by);
     if (existing !== undefined) {
-      if (canonicalJson(existing.definition) !== canonicalJson(definition))
+      if (!isSameImage(existing.definition, definition))
         return refuse("change_refused", {
           what: `add the image ${id}`,
           reason: "that version already exists",
         });
       // A version that is also added by hand stays.
-      const { expires: didExpire, ...lasting } = existing;
-      if (expires || !didExpire) return done([]);
-      images.set(id, lasting);
+      const { expires: _didExpire, ...lasting } = existing;
+      // Others may run the version, so a deployer does not give it `VOLUME`s.
+      const next = { ...(expires ? existing : lasting), ...(user?.role !== "deployer" && { definition }) };
+      if (canonicalJson(next) === canonicalJson(existing)) return done([]);
+      images.set(id, next);
       return done([recordSet("images", id)]);
     }
     const removed = removedImages.get(id);
@@ -43,7 +46,6 @@ const addImage = rule(
     }
     if (images.size >= IMAGE_VERSIONS_MAX)
       return refuse("limit_reached", { what: "image versions", limit: IMAGE_VERSIONS_MAX });
-    const user = users.get(by);
     const marks = { ...(expires && { expires }), ...(user?.role === "deployer" && { deployer: user.uid }) };
     images.set(id, { id, name, version, definition, by, createdAt: at, ...marks });
     const restored = removedImages.delete(id) ? [recordDeleted("removedImages", id)] : [];

@@ -7,6 +7,7 @@ import { oneOffOrder } from "#shared/manifest/one-off-order.ts";
 import { specFromSaved } from "#shared/manifest/saved-specs.ts";
 import { NO_CIPHER } from "#shared/model/workload-values.ts";
 import { volumeUsesOf } from "#shared/registry/queries/instance-volumes.ts";
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { clusterViewOf, makeHostView } from "#test/support/instances/instance-builders.ts";
 import { clusterWith, HOST, openLogins, plan } from "#test/support/instances/planned-clusters.ts";
@@ -142,6 +143,18 @@ test.each([{}, { state: "down", volumes: { "/data": "1G" } }])(
     expect(forcedOf(plan(view, next))).toEqual([]);
   },
 );
+
+test("an archive whose VOLUMEs were unknown keeps its version, so its containers keep their files", () => {
+  const workloads = { instances: { one: { image: "db" } }, scaling_groups: { db: { image: "db" } } };
+  const view = clusterWith({ ...image("a"), ...workloads });
+  const draft = plan(view, { ...image("a", "/data"), ...workloads });
+  expect(draft.changes.map(({ action, name }) => `${action} ${name}`)).toEqual(["change db+1", "change one"]);
+  expect(instanceNamed(draft.state, "one")?.unfilled?.paths).toEqual(["/data"]);
+  expect(forcedOf(plan(draft.view, { ...image("b", "/data"), ...workloads }))).toHaveLength(2);
+
+  const older = clusterViewOf(withOlderHosts(2), [makeHostView(HOST), makeHostView(HOST)]);
+  expect(plan(plan(older, image("a")).view, image("a", "/data")).stages).toEqual([]);
+});
 
 test("a group with files at a VOLUME keeps its instances until its next release", () => {
   const view = withUnbackedData(clusterWith({ scaling_groups: { db: { image: "box" } } }));
