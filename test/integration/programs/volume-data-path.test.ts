@@ -168,6 +168,16 @@ describe.skipIf(VOLUME_SKIP_REASON !== null)("a volume's data path", () => {
     await pair.owner.start(plain);
   });
 
+  test("a small volume that grows gets an inode for every 8 KiB, as a large one does", async () => {
+    await using pair = await VolumePair.create(16);
+    execFileSync("/sbin/resize2fs", [pair.owner.file, "1G"], { stdio: "ignore" });
+    const header = execFileSync("/sbin/dumpe2fs", ["-h", pair.owner.file], {
+      encoding: "utf8",
+      stdio: "pipe",
+    });
+    expect(header).toMatch(/^Inode count: +131072$/m);
+  });
+
   test("a file system with small blocks is served, and grows on the same device", async () => {
     await using pair = await mirrored(32, (file) =>
       execFileSync("/sbin/mke2fs", ["-q", "-t", "ext4", "-b", "1024", file]),

@@ -35,11 +35,12 @@ export async function createDisk(disk: string, bytes: number, { hasJournal = tru
 
 /** Formats a volume's blank file. Even a small one gets large blocks, because it may grow. */
 export async function formatVolume(disk: string): Promise<void> {
-  await format(disk, ["-m", "0", "-i", "8192", "-b", "4096", "-I", "256"], ["lazy_journal_init"]).catch(
-    (error: unknown) => {
-      throw new Error(`the volume cannot be formatted: ${toolErrorMessage(error)}`, { cause: error });
-    },
-  );
+  // Growing adds block groups with as many inodes as the first has, so that one must be complete.
+  const group = Math.min(32_768, (await stat(disk)).size / 4096);
+  const options = ["-m", "0", "-i", "8192", "-b", "4096", "-I", "256", "-g", String(group)];
+  await format(disk, options, ["lazy_journal_init"]).catch((error: unknown) => {
+    throw new Error(`the volume cannot be formatted: ${toolErrorMessage(error)}`, { cause: error });
+  });
 }
 
 /** Returns whether a disk is blank, and the size of its ext4 file system if it has one. */
