@@ -43,6 +43,7 @@ interface Failures {
 export class Resyncs {
   readonly #deps: Deps;
   #running: Running | null = null;
+  #shown = 0;
   readonly #failures = new Map<MemberId, Failures>();
 
   constructor(deps: Deps) {
@@ -56,7 +57,10 @@ export class Resyncs {
 
   get percent(): number | undefined {
     const { compared, all } = this.#running?.progress ?? {};
-    return compared === undefined ? undefined : Math.floor((100 * compared) / Math.max(1, all ?? 0));
+    if (compared === undefined) return undefined;
+    // The blocks that were copied beside writes are compared again, which must not look like a setback.
+    this.#shown = Math.max(this.#shown, Math.min(99, Math.floor((100 * compared) / Math.max(1, all ?? 0))));
+    return this.#shown;
   }
 
   get failingHosts(): MemberId[] {
@@ -90,7 +94,7 @@ export class Resyncs {
         this.#running = null;
         wake();
       });
-    this.#running = { volume, progress, controller, ended };
+    [this.#running, this.#shown] = [{ volume, progress, controller, ended }, 0];
   }
 
   /** Resolves once no resync changes anything. */
