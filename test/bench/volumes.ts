@@ -125,7 +125,10 @@ export async function benchVolumes(report: Report, runs: number): Promise<void> 
     await cluster.run(`muster images add ${image} --kind container --file /srv/${image}.tar`);
   }
   for (const { name, replicas } of COPIES) {
-    await cluster.apply({ volumes: { [name]: { size: "2G", replicas } }, instances: instancesOn(name) });
+    await cluster.apply({
+      volumes: { [name]: { size: "2G", replicas, backup_interval_h: 0 } },
+      instances: instancesOn(name),
+    });
     const table = "CREATE TABLE IF NOT EXISTS t (n INT AUTO_INCREMENT PRIMARY KEY, note TEXT)";
     await until("MariaDB starts", async () => (await cluster.sql(name, table)) === "");
   }

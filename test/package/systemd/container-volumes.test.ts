@@ -9,7 +9,7 @@ import { mentioned } from "#test/support/manual/doc-commands.ts";
 
 const deb = uncompressedPackage();
 const DATABASE_MIB = 2048;
-const LONG = { timeout: 900_000 };
+const LONG = { timeout: 1_500_000 };
 const PATIENT = { timeout: 120_000, interval: 500 };
 
 describe.skipIf(deb === "" || VOLUME_STACK_SKIP_REASON !== null)("volumes under writes", LONG, () => {

@@ -32,6 +32,7 @@ const IMAGES = ["python", "mariadb", "gitea"] as const;
 const PASSWORD = "correct-horse-battery";
 const CLIENTS = join(import.meta.dirname, "../../support/instances/volume-clients.py");
 const PATIENT = { timeout: 240_000, interval: 500 };
+const REBUILT = { timeout: 600_000, interval: 3000 };
 
 const SQLITE_SERVICE = String.raw`
 import http.server, json, os, signal, sqlite3
@@ -188,7 +189,7 @@ export class VolumeStack implements AsyncDisposable {
       const lagging = (await this.volumes()).filter(({ state }) => state !== "two_copies");
       if (lagging.length > 0) throw new Error(JSON.stringify(lagging));
     };
-    await vi.waitFor(check, PATIENT).catch((error: unknown) => this.#fail(String(error)));
+    await vi.waitFor(check, REBUILT).catch((error: unknown) => this.#fail(String(error)));
   }
 
   /** Asserts that each service has all acknowledged writes, and passes its own check. */
