@@ -91,7 +91,9 @@ export class VolumeFiles implements CopyFile {
     await this.#stamp(volume, "owner");
     // An earlier attempt to make a named volume may have been cut short. A recovered registry may not know of its use.
     const isNew = name !== undefined && !made && (await this.writersOf(volume)).length === 0;
-    if (isNew) await WorkloadPath.entry(this.diskOf(volume).path).remove();
+    // A whole file stays, because a delayed `volume.made` may take effect at any time.
+    if (isNew && (await this.inspect(volume)).state !== "whole")
+      await WorkloadPath.entry(this.diskOf(volume).path).remove();
     if (name === undefined && !made) await removeHistory(this.directoryOf(id));
     await this.#ensureFile(volume, isNew);
     if (!(await contentOf(this.diskOf(volume).path)).isBlank) return;
