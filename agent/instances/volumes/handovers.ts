@@ -29,7 +29,7 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly reconcilerOf: (id: string) => Pick<VolumeReconciler, "owned" | "wake" | "runExclusive">;
-  readonly holdUsers: (volume: Volume, signal: AbortSignal) => Promise<Disposable>;
+  readonly holdUsers: (volumes: readonly Volume[], signal: AbortSignal) => Promise<Disposable>;
   /** Returns how long a host has been down, or null if it is up. */
   readonly downMs: (peer: MemberId) => number | null;
 }
@@ -120,10 +120,7 @@ export class Handovers {
     );
     using held = new DisposableStack();
     for (const { id } of volumes) this.#leaving.add(held.adopt(id, () => void this.#leaving.delete(id)));
-    const holds = await Promise.allSettled(
-      volumes.map(async (one) => held.use(await holdUsers(one, signal))),
-    );
-    for (const hold of holds) if (hold.status === "rejected") throw hold.reason;
+    held.use(await holdUsers(volumes, signal));
     await this.#until(volume, to, signal, (set) => {
       if (set.volumes.some((one) => !this.#leaving.has(one.id))) throw new Superseded();
       const served = set.volumes

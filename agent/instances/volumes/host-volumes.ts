@@ -114,7 +114,7 @@ export class HostVolumes implements AsyncDisposable {
     };
     const handovers = (this.#handovers = new Handovers({
       ...common,
-      holdUsers: (volume, signal) => this.#holdUsers(volume, signal),
+      holdUsers: (volumes, signal) => this.#holdUsers(volumes, signal),
     }));
     const takeovers = new Takeovers({
       ...common,
@@ -201,7 +201,7 @@ export class HostVolumes implements AsyncDisposable {
       throw refusal("its instance has run since before the upgrade; restart it first");
     return this.#transfers.open(id, kind, {
       attach: () => this.#deviceOf(volume),
-      holdUsers: (signal) => this.#holdUsers(volume, signal),
+      holdUsers: (signal) => this.#holdUsers([volume], signal),
       whyWithdrawn: () => {
         const term = registry.state.volumes.get(id)?.term;
         const { isLeaving, isSuspended } = this.#constraintsOf(volume);
@@ -254,7 +254,7 @@ export class HostVolumes implements AsyncDisposable {
     const { path } = this.#files.diskOf(volume);
     // A user that is added from now on waits for the volume.
     using _marked = this.#markSuspended(id);
-    using _held = await this.#holdUsers(volume, signal);
+    using _held = await this.#holdUsers([volume], signal);
     using _suspended = await this.suspend(id, signal);
     if ((await WorkloadPath.entry(path).stat()) !== null)
       await retire(storage.local, { uuid: id, installed: registry.state.index }, [path], []);
@@ -365,12 +365,11 @@ export class HostVolumes implements AsyncDisposable {
     });
   }
 
-  async #holdUsers(volume: Volume, signal: AbortSignal): Promise<Disposable> {
+  async #holdUsers(volumes: readonly Volume[], signal: AbortSignal): Promise<Disposable> {
     const { registry, users } = this.#deps;
     using held = new DisposableStack();
-    const holds = usersOf(registry.state, volume).map(async ({ uuid }) =>
-      held.use(await users.hold(uuid, signal)),
-    );
+    const uuids = new Set(volumes.flatMap((one) => usersOf(registry.state, one).map(({ uuid }) => uuid)));
+    const holds = [...uuids].map(async (uuid) => held.use(await users.hold(uuid, signal)));
     for (const hold of await Promise.allSettled(holds)) if (hold.status === "rejected") throw hold.reason;
     return held.move();
   }
@@ -406,7 +405,7 @@ export class HostVolumes implements AsyncDisposable {
         killUsers: async (volume) => {
           await Promise.allSettled(uuidsOf(volume).map((uuid) => users.kill(uuid)));
         },
-        holdUsers: (volume, signal) => this.#holdUsers(volume, signal),
+        holdUsers: (volume, signal) => this.#holdUsers([volume], signal),
         wakeUsers: (volume) => uuidsOf(volume).forEach((uuid) => users.wake(uuid)),
         onChange,
         onGone: () => {
