@@ -36,18 +36,23 @@ export function encodeFrame({ type, data }: Frame): Uint8Array {
   return bytes;
 }
 
-/** Returns the complete frames at the start of `bytes`, and what follows them. */
-export function decodeFrames(bytes: Uint8Array): { readonly frames: Frame[]; readonly rest: Uint8Array } {
-  const frames: Frame[] = [];
-  let rest = bytes;
-  while (rest.length >= FRAME_HEAD_BYTES) {
-    const head = new DataView(rest.buffer, rest.byteOffset);
-    const end = FRAME_HEAD_BYTES + head.getUint32(1);
-    if (rest.length < end) break;
-    frames.push({ type: head.getUint8(0), data: rest.subarray(FRAME_HEAD_BYTES, end) });
-    rest = rest.subarray(end);
-  }
-  return { frames, rest };
+/** Returns a function that takes a stream's next bytes, and returns the frames that they complete. */
+export function frameDecoder(): (chunk: Uint8Array) => Frame[] {
+  let rest = new Uint8Array();
+  return (chunk) => {
+    const [frames, bytes] = [[] as Frame[], new Uint8Array(rest.length + chunk.length)];
+    bytes.set(rest);
+    bytes.set(chunk, rest.length);
+    rest = bytes;
+    while (rest.length >= FRAME_HEAD_BYTES) {
+      const head = new DataView(rest.buffer, rest.byteOffset);
+      const end = FRAME_HEAD_BYTES + head.getUint32(1);
+      if (rest.length < end) break;
+      frames.push({ type: head.getUint8(0), data: rest.subarray(FRAME_HEAD_BYTES, end) });
+      rest = rest.subarray(end);
+    }
+    return frames;
+  };
 }
 
 export function encodeSize({ rows, columns }: TerminalSize): Uint8Array {

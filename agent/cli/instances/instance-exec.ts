@@ -7,7 +7,7 @@ import type { Command } from "commander";
 import { callApi, type Target } from "#agent/cli/client/api-client.ts";
 import { clientCommand, targetOf, type ConnectionOptions } from "#agent/cli/command/connection-options.ts";
 import {
-  decodeFrames,
+  frameDecoder,
   encodeFrame,
   encodeSize,
   FRAME,
@@ -63,11 +63,9 @@ export async function relayCommand(target: Target, session: string): Promise<num
 }
 
 function demultiplexer(onExit: (code: number) => void): Writable {
-  let pending: Uint8Array = new Uint8Array();
+  const decode = frameDecoder();
   const write = async (chunk: Buffer): Promise<void> => {
-    const { frames, rest } = decodeFrames(Buffer.concat([pending, chunk]));
-    pending = rest;
-    for (const { type, data } of frames) {
+    for (const { type, data } of decode(chunk)) {
       const stream = type === FRAME.stderr ? process.stderr : process.stdout;
       if (type === FRAME.exit) onExit(data[0] ?? 1);
       else if (!stream.write(data)) await once(stream, "drain");

@@ -13,7 +13,7 @@ import {
 import { bytes } from "#agent/cli/output/format-table.ts";
 import { withProgress } from "#agent/cli/output/progress-line.ts";
 import { printError } from "#agent/cli/output/terminal-output.ts";
-import { decodeFrames, encodeFrame, FRAME } from "#shared/contract/exec-frames.ts";
+import { encodeFrame, FRAME, frameDecoder } from "#shared/contract/exec-frames.ts";
 import { SESSION_INPUT_BYTES_MAX } from "#shared/contract/instances.ts";
 import { nativeRequest, type NativeRequest } from "#shared/contract/native-request.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -128,14 +128,14 @@ async function send(
 
 /** Yields a session's output. Rejects unless it ends with the exit code 0. */
 async function* receive({ target, session, signal, count }: Session): AsyncGenerator<Uint8Array> {
-  let [pending, errors] = [new Uint8Array() as Uint8Array, ""];
+  const decode = frameDecoder();
+  let errors = "";
   for (let from = 0; ;) {
     signal.throwIfAborted();
     const piece = await callApi(target, "GET /consoles/:session", { session, query: { from } });
     if (piece.ended !== null) throw new Error(piece.ended);
-    const { frames, rest } = decodeFrames(Buffer.concat([pending, Buffer.from(piece.data, "base64")]));
-    [pending, from] = [rest, piece.next];
-    for (const { type, data } of frames) {
+    from = piece.next;
+    for (const { type, data } of decode(Buffer.from(piece.data, "base64"))) {
       if (type === FRAME.stderr) errors += Buffer.from(data).toString();
       if (type === FRAME.exit) return conclude(data[0], errors.trim());
       if (type !== FRAME.stdout) continue;

@@ -11,7 +11,7 @@ import type { PauseOptions, WritePause } from "#agent/instances/drivers/write-pa
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Container, VolumeMount } from "#agent/ports/privileged.ts";
-import { decodeFrames, FRAME, startFrame, type Frame } from "#shared/contract/exec-frames.ts";
+import { frameDecoder, FRAME, startFrame, type Frame } from "#shared/contract/exec-frames.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { createDisk, EMPTY_DISK_BYTES } from "./ext4-disks.ts";
 import { clearToolContainer, runToolContainer, toolDisk } from "./tool-container.ts";
@@ -97,10 +97,9 @@ export class ToolShells {
 
 /** Yields a script's frames up to its exit code, and closes the connection. Rejects if that ends earlier. */
 export async function* framesOf(socket: Socket): AsyncGenerator<Frame> {
-  let pending: Uint8Array = new Uint8Array();
+  const decode = frameDecoder();
   for await (const chunk of socket as AsyncIterable<Buffer>) {
-    const { frames, rest } = decodeFrames(Buffer.concat([pending, chunk]));
-    pending = rest;
+    const frames = decode(chunk);
     yield* frames;
     if (frames.at(-1)?.type === FRAME.exit) return;
   }
