@@ -1,19 +1,13 @@
-import { execFile } from "node:child_process";
-import { mkdtempDisposable } from "node:fs/promises";
-import { join } from "node:path";
-import { promisify } from "node:util";
-
 import type { VolumeSummary } from "#shared/contract/volumes.ts";
+import { addDebianImages } from "#test/package/systemd/debian-images.ts";
 import type { SystemdHosts } from "#test/package/systemd/hosts.ts";
 import { NAMES, untilAlive } from "#test/package/systemd/wait-for-members.ts";
-import { debianImages } from "#test/support/instances/oci-images.ts";
 
 import { until } from "./large-databases/wait.ts";
 import { bootPackagedHosts } from "./packaged-hosts.ts";
 import type { Report } from "./report.ts";
 import { median } from "./statistics.ts";
 
-const IMAGES = ["python", "mariadb"] as const;
 const [CLIENTS, COMMITS, FILES, IDLE_VOLUMES] = [16, 8000, 5000, 30];
 const COPIES = [
   { name: "two", label: "two copies", replicas: 2 },
@@ -104,7 +98,6 @@ class Cluster {
 /** Measures volumes with two copies against volumes with one, on three packaged hosts. */
 export async function benchVolumes(report: Report, runs: number): Promise<void> {
   await using stack = new AsyncDisposableStack();
-  const { path: directory } = stack.use(await mkdtempDisposable("/var/tmp/muster-volumes-"));
   const hosts = await bootPackagedHosts(stack, { count: NAMES.length });
   const cluster = new Cluster(hosts);
   for (const host of NAMES.slice(1)) {
@@ -112,18 +105,7 @@ export async function benchVolumes(report: Report, runs: number): Promise<void> 
     await hosts.run(host, `muster join ${token}`);
   }
   await untilAlive(hosts, NAMES.length);
-  const layout = await debianImages(IMAGES);
-  for (const image of IMAGES) {
-    const archive = join(directory, `${image}.tar`);
-    await promisify(execFile)("skopeo", [
-      "copy",
-      "--quiet",
-      `oci:${layout}:${image}`,
-      `oci-archive:${archive}`,
-    ]);
-    await hosts.put("h1", archive, "/srv");
-    await cluster.run(`muster images add ${image} --kind container --file /srv/${image}.tar`);
-  }
+  await addDebianImages(hosts, ["python", "mariadb"]);
   for (const { name, replicas } of COPIES) {
     await cluster.apply({
       volumes: { [name]: { size: "2G", replicas, backup_interval_h: 0 } },

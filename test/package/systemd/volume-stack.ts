@@ -1,17 +1,17 @@
-import { execFile } from "node:child_process";
 import { EventEmitter, once } from "node:events";
 import { existsSync } from "node:fs";
 import { mkdtempDisposable } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { createInterface } from "node:readline";
-import { isDeepStrictEqual, promisify } from "node:util";
+import { isDeepStrictEqual } from "node:util";
 
 import { expect, vi } from "vitest";
 
 import { CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
-import { debianImages, OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
+import { OCI_SKIP_REASON } from "#test/support/instances/oci-images.ts";
 
+import { addDebianImages } from "./debian-images.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { ADD_LOOP_DEVICES } from "./loop-devices.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
@@ -28,7 +28,6 @@ export const SERVICES = ["mariadb", "web", "worker", "gitea"] as const;
 export const VOLUMES = ["mysql", "shared", "repositories"] as const;
 type Service = (typeof SERVICES)[number];
 
-const IMAGES = ["python", "mariadb", "gitea"] as const;
 const PASSWORD = "correct-horse-battery";
 const CLIENTS = join(import.meta.dirname, "../../support/instances/volume-clients.py");
 const PATIENT = { timeout: 240_000, interval: 500 };
@@ -115,19 +114,8 @@ export class VolumeStack implements AsyncDisposable {
 
   static async start(deb: string): Promise<VolumeStack> {
     await using stack = new AsyncDisposableStack();
-    const layout = await debianImages(IMAGES);
     const { path: directory } = stack.use(await mkdtempDisposable(join(tmpdir(), "muster-volumes-")));
     const hosts = stack.use(await SystemdHosts.boot(NAMES.length + 1, undefined, { dataDiskGib: 24 }));
-    for (const image of IMAGES) {
-      const archive = join(directory, `${image}.tar`);
-      await promisify(execFile)("skopeo", [
-        "copy",
-        "--quiet",
-        `oci:${layout}:${image}`,
-        `oci-archive:${archive}`,
-      ]);
-      await hosts.put("h1", archive, "/srv");
-    }
     await Promise.all(
       NAMES.map(async (host) => {
         await hosts.put(host, deb, "/srv");
@@ -140,10 +128,7 @@ export class VolumeStack implements AsyncDisposable {
     const joins = (await hosts.run("h1", "muster up")).match(/(?<=^sudo )muster join .*$/gm) ?? [];
     for (const [at, host] of NAMES.slice(1).entries()) await hosts.run(host, joins[at] ?? "false");
     await untilAlive(hosts, NAMES.length);
-    await hosts.run(
-      "h1",
-      `for name in ${IMAGES.join(" ")}; do muster images add $name --kind container --file /srv/$name.tar; done`,
-    );
+    await addDebianImages(hosts, ["python", "mariadb", "gitea"]);
     await hosts.run("h1", applyScript(MANIFEST));
     const clients = hosts.beside("h4", [
       "/usr/bin/python3",
