@@ -77,6 +77,8 @@ export const MANIFEST = {
     },
     gitea: {
       image: "gitea",
+      // git leaves its lock files behind when it is killed, as on any disk.
+      entrypoint: ["sh", "-c", "find /data -path '*.git/*.lock' -delete; exec /entrypoint"],
       memory: "1G",
       publish: ["3000:3000"],
       volumes: { "/data": "repositories" },
