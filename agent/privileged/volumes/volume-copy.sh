@@ -88,7 +88,7 @@ umask 007
 
 # Arguments: pid file, program.
 awaitFile() {
-	for _ in $(seq 500); do
+	for _ in $(seq 2000); do
 		[ ! -s "$1" ] || return 0
 		kill -0 $! 2>/dev/null || break
 		sleep 0.01
