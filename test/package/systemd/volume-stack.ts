@@ -24,7 +24,7 @@ export const VOLUME_STACK_SKIP_REASON =
   CONTAINER_SKIP_REASON ??
   OCI_SKIP_REASON ??
   (existsSync("/opt/muster-tests/gitea") ? null : ".ci/setup installs Gitea with micromamba");
-export const SERVICES = ["mariadb", "web", "worker", "gitea"] as const;
+const SERVICES = ["mariadb", "web", "worker", "gitea"] as const;
 export const VOLUMES = ["mysql", "shared", "repositories"] as const;
 type Service = (typeof SERVICES)[number];
 
@@ -88,7 +88,7 @@ export const MANIFEST = {
   scaling_groups: { web: sqlite(8081), worker: sqlite(8082) },
 };
 
-export const addressOf = (host: string): string => host.replace("h", "10.88.0.");
+const addressOf = (host: string): string => host.replace("h", "10.88.0.");
 
 const applyScript = (manifest: object): string =>
   `cat >/srv/stack.json <<'END'\n${JSON.stringify(manifest)}\nEND\nmuster apply -f /srv/stack.json`;
