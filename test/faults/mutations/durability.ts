@@ -132,7 +132,13 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "a guest writes alone although instance.behind was refused",
-      edits: [{ file: "agent/instances/replication/primary.ts", find: "if (!result.ok)", put: "if (false)" }],
+      edits: [
+        {
+          file: "agent/instances/replication/primary.ts",
+          find: "submitOrThrow(registry, command, {",
+          put: 'registry.submit(command, { by: "agent",',
+        },
+      ],
     },
     {
       name: "a guest that a migration has paused is resumed",

@@ -65,8 +65,8 @@ describe.skipIf(debianVmSkipReason() !== null)(
       await startCopy("replicated");
       // Like a container, the user has a mount namespace of its own.
       await vm.run(`systemd-run --unit=user --service-type=notify -p NotifyAccess=all -p PrivateMounts=yes bash -ec \\
-          '. ${SCRIPTS}/volume-device.sh; mountVolume replicated /mnt/volume; systemd-notify --ready; exec sleep infinity'
-        ln -s /proc/$(systemctl show --value -p MainPID user)/root/mnt/volume /mnt/data`);
+          '. ${SCRIPTS}/volume-device.sh; mountVolume replicated /mnt/volume; cd /mnt/volume; systemd-notify --ready; exec sleep infinity'
+        ln -s /proc/$(systemctl show --value -p MainPID user)/cwd /mnt/data`);
     }, 3_600_000);
     afterAll(() => vm?.[Symbol.asyncDispose]());
 
