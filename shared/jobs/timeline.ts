@@ -149,6 +149,7 @@ export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
   "instances.await-exit": "run before_release",
   "instances.prepare-image": "unpack the image",
   "volumes.make": "create the volume",
+  "volumes.restore": "restore the volume from the backup",
   "volumes.hand-over": "move the volume",
   "instances.await-balancers": "wait until the load balancers are configured",
   "instances.await-health": "wait until the instance is healthy",
