@@ -233,6 +233,7 @@ const NON_REGISTRY_ROUTES = [
   "/muster/v1/backup-incarnations",
   "/muster/v1/leftovers",
   "/muster/v1/instance-backups",
+  "/muster/v1/volume-backups",
   "/muster/v1/retained-files",
   "/muster/v1/image-files/:checksum",
   "/muster/v1/manifest",
